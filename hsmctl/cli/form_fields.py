@@ -29,6 +29,8 @@ class Field:
     option: str
     """The option, such as --label; empty for a positional argument."""
     kind: FieldKind
+    spellings: tuple[str, ...] = ()
+    """All names of the option, including short and old ones."""
     help: str = ""
     choices: tuple[str, ...] = ()
     required: bool = False

@@ -100,6 +100,7 @@ def _field(parameter: click.Parameter) -> Field:
     return Field(
         name=str(parameter.name),
         option=max(parameter.opts, key=len) if option else "",
+        spellings=tuple(parameter.opts) if option else (),
         kind=FieldKind.FLAG if flag else _kind(parameter.type),
         help=(parameter.help or "") if isinstance(parameter, click.Option) else "",
         choices=tuple(map(str, parameter.type.choices)) if isinstance(parameter.type, click.Choice) else (),

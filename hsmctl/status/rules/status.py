@@ -44,6 +44,8 @@ class ClusterStatus:
     """Worst first."""
     errors: tuple[HsmctlError, ...] = ()
     """Why facts are unknown."""
+    facts: Facts | None = None
+    """What the findings were made from."""
 
     @property
     def severity(self) -> StatusSeverity:
@@ -89,7 +91,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
     ]
     order = list(StatusSeverity)
     ranked = tuple(sorted(found, key=lambda each: order.index(each.severity)))
-    return ClusterStatus(cluster=facts.cluster, findings=ranked, errors=_errors(facts))
+    return ClusterStatus(cluster=facts.cluster, findings=ranked, errors=_errors(facts), facts=facts)
 
 
 def worst_first(standings: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
