@@ -22,6 +22,7 @@ from hsmctl.lab.client.host import EmulatedHost
 from hsmctl.lab.client.software import install, write_role
 from hsmctl.lab.configuration import REGION, LabConfiguration, Options, create_configuration, reserve_network
 from hsmctl.lab.context import CRYPTO_USER, write_context
+from hsmctl.lab.faults.backup import BackupFaults
 from hsmctl.lab.faults.certificate import CertificateFaults
 from hsmctl.lab.faults.client import ClientFaults
 from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService
@@ -140,6 +141,7 @@ class _Parts:
             Family.KEYS: KeyFaults(
                 lab=lab, active=active, siblings=self.fleet.siblings, replicator=self.fleet.replicator
             ),
+            Family.BACKUP: BackupFaults(lab=lab, active=active, run=self.service.run_lab_operation),
             Family.REPLICATION: ReplicationFaults(self.fleet.replicator),
             Family.USERS: UserFaults(
                 lab=lab,

@@ -35,6 +35,9 @@ create-late          0 0 0 0 0
 hsm-stuck            0 0 0 0 0
 hsm-failed           1 1 0 0 0  hsm-ddddddddddd
 hsm-degraded         1 1 0 0 0  hsm-bbbbbbbbbbb
+backup-taken         0 0 0 0 0
+backup-key-missing   0 0 0 0 0
+backup-damaged       0 0 0 0 0
 csr-swapped          0 0 0 0 0
 key-missing          1 1 1 0 0  HsmKeysTokenOccupied, db-kek
 key-different        0 0 1 0 0  db-kek

@@ -54,7 +54,9 @@ class ToolSession:
         Raises:
             SetupError: it is not configured, or none of its HSMs can be reached.
         """
-        wanted = select_cluster(read(self.installation.configuration("cli")), cluster_id or self.cluster_id)
+        # The libraries of SDK 5 read this variable; for cloudhsm-cli that is UNCONFIRMED.
+        file = self.environ.get("CLOUDHSM_CONFIG_FILENAME") or self.installation.configuration("cli")
+        wanted = select_cluster(read(Path(file)), cluster_id or self.cluster_id)
         name = wanted.cluster_id or ""
         if name in self._connected and not self._connected[name].hsms:
             self.forget(name)

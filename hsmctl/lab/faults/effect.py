@@ -27,9 +27,10 @@ class Effects:
         """Whether a fault keeps new HSMs in the state CREATE_IN_PROGRESS."""
         return bool(self.active.of("hsm-stuck"))
 
-    def fails_creating(self) -> bool:
-        """Whether a fault prevents the creation of new HSMs."""
-        return bool(self.active.of("hsm-failed"))
+    def fails_creating(self, clone_of: str | None) -> bool:
+        """Whether a fault prevents the creation of an HSM from this HSM or backup."""
+        damaged = (fault.detail["content"] for fault in self.active.of("backup-damaged"))
+        return clone_of in damaged or bool(self.active.of("hsm-failed"))
 
     def behavior(self, hsm_id: str) -> Behavior:
         """Delay and freezing of the HSM's process."""

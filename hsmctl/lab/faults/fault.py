@@ -27,6 +27,8 @@ class Family(StrEnum):
     """The state of an HSM or cluster in CloudHSMv2."""
     KEYS = "keys"
     """Stored objects of an HSM."""
+    BACKUP = "backup"
+    """Backups and their contents."""
     REPLICATION = "replication"
     """Replication between HSMs."""
     USERS = "users"
@@ -130,6 +132,9 @@ _KINDS = (
     FaultKind("net-bgp", _NETWORK, (), "BGP is down on the VPN or virtual interface."),
     FaultKind("net-prefixes", _NETWORK, (), "Direct Connect announces only one subnet of the VPC."),
     FaultKind("net-certificate", _NETWORK, _HSM, "A proxy on the way shows its own certificate."),
+    FaultKind("backup-taken", Family.BACKUP, (), "AWS takes its daily backups now.", lasts=False),
+    FaultKind("backup-key-missing", Family.BACKUP, (Parameter.KEY,), "The key is missing in the newest backup."),
+    FaultKind("backup-damaged", Family.BACKUP, (), "No HSM can be restored from the newest backup."),
 )
 
 KINDS: Mapping[str, FaultKind] = {kind.name: kind for kind in _KINDS}

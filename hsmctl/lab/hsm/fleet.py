@@ -110,7 +110,7 @@ class Fleet:
     def build(self, place: HsmPlace, clone_of: str | None) -> None:
         """Create an HSM, empty or as a clone of another HSM or a backup; returns before it runs."""
         hsm = self._add(place, clone_of)
-        if self._effects.fails_creating():
+        if self._effects.fails_creating(clone_of):
             hsm.reported_state = ProcessState.FAILED
         else:
             self.start_later(hsm)
