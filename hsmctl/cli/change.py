@@ -59,8 +59,15 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
     return call
 
 
-def run_change(session: Session, wish: ChangeOptions, make: Callable[[], Plan]) -> int:
+def run_change(
+    session: Session,
+    wish: ChangeOptions,
+    make: Callable[[], Plan],
+    finish: Callable[[Plan, Iterator[Event]], int] | None = None,
+) -> int:
     """Make a plan, show it, ask for confirmation if it cannot be undone, run it, and show the result.
+
+    `finish` runs the operation and shows the result, for a command with an answer of its own.
 
     Raises:
         Denied: the context does not allow changes, or the credentials belong to another account.
@@ -84,7 +91,10 @@ def run_change(session: Session, wish: ChangeOptions, make: Callable[[], Plan]) 
     check_preconditions(plan)
     if plan.destructive:
         confirm(clipped(plan.title), plan.confirmation, wish.confirm)
-    finished = run_with_progress(session, facade.operations.apply(plan, facade.playbook(plan.noun)))
+    events = facade.operations.apply(plan, facade.playbook(plan.noun))
+    if finish is not None:
+        return finish(plan, events)
+    finished = run_with_progress(session, events)
     return session.show(CHANGE, change_document(finished, plan), region=plan.region)
 
 

@@ -198,8 +198,8 @@ class Consoles(Protocol):
         """The names of the hosts, in the order of the context; `local` is this machine."""
         ...
 
-    def open(self, host: str, cluster_id: str) -> AbstractContextManager[Console]:
-        """Open cloudhsm-cli on a host, for one cluster.
+    def open(self, host: str, cluster_id: str, config: str = "") -> AbstractContextManager[Console]:
+        """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration.
 
         Raises:
             Conflict: no such host, no cloudhsm-cli on it, or the cluster is not in its configuration.

@@ -1,4 +1,4 @@
-"""Reads the HSMs' CloudWatch metrics, one value a minute (user guide, hsm-metrics-cw)."""
+"""Reads the HSMs' CloudWatch metrics (user guide, hsm-metrics-cw)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hsmctl.aws.metric_values import Sample, Samples
 from hsmctl.base.ports import Clock
 
 NAMESPACE = "AWS/CloudHSM"
-_PERIOD_SECONDS = 60
+_MINUTE, _DAY = 60, 86_400
 
 
 class AwsMetrics:
@@ -27,14 +27,16 @@ class AwsMetrics:
     def samples(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, span: timedelta) -> Samples:
         """The values of a metric of these HSMs during the last `span`, oldest first.
 
+        There is one value a minute, or the highest of each day if the span is more than a day.
+
         Raises:
             Denied: IAM does not allow cloudwatch:GetMetricData.
             Unreachable: CloudWatch did not answer.
         """
         names = {f"m{place}": hsm_id for place, hsm_id in enumerate(hsm_ids)}
-        now = self._clock.now()
+        now, period = self._clock.now(), _DAY if span.total_seconds() > _DAY else _MINUTE
         asked: dict[str, Any] = {
-            "MetricDataQueries": [_query(name, cluster_id, hsm_id, metric) for name, hsm_id in names.items()],
+            "MetricDataQueries": [_query(name, cluster_id, hsm_id, metric, period) for name, hsm_id in names.items()],
             "StartTime": now - span,
             "EndTime": now,
             "ScanBy": "TimestampAscending",
@@ -51,10 +53,10 @@ class AwsMetrics:
         return self._new_client()
 
 
-def _query(name: str, cluster_id: str, hsm_id: str, metric: str) -> dict[str, Any]:
+def _query(name: str, cluster_id: str, hsm_id: str, metric: str, period: int) -> dict[str, Any]:
     dimensions = [{"Name": "ClusterId", "Value": cluster_id}, {"Name": "HsmId", "Value": hsm_id}]
     shown = {"Namespace": NAMESPACE, "MetricName": metric, "Dimensions": dimensions}
-    return {"Id": name, "MetricStat": {"Metric": shown, "Period": _PERIOD_SECONDS, "Stat": "Maximum"}}
+    return {"Id": name, "MetricStat": {"Metric": shown, "Period": period, "Stat": "Maximum"}}
 
 
 def _samples(result: dict[str, Any]) -> list[Sample]:

@@ -1,4 +1,4 @@
-"""Reads subnets from EC2 and the cluster quota from Service Quotas."""
+"""Reads subnets from EC2 and quotas from Service Quotas."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import HsmctlError
-from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, ClusterSubnet, Quota
+from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, ClusterSubnet, Quota
 
-_CLUSTERS = "L-4B16B391"
-"""Service Quotas' code for clusters per region and account."""
+_CLUSTERS, _HSMS = "L-4B16B391", "L-95BA35D1"
+"""Service Quotas' codes for clusters and HSMs per region and account."""
 
 
 class AwsClusterPlacement:
@@ -34,7 +34,15 @@ class AwsClusterPlacement:
         return tuple(_subnet(raw) for raw in answer["Subnets"])
 
     def quota(self) -> Quota:
-        """The account's quota of clusters in this region; the documented default if Service Quotas gives none.
+        """The account's quota of clusters in this region."""
+        return self._quota(_CLUSTERS, "clusters", DOCUMENTED_CLUSTERS)
+
+    def hsm_quota(self) -> Quota:
+        """The account's quota of HSMs in this region."""
+        return self._quota(_HSMS, "hsms", DOCUMENTED_HSMS)
+
+    def _quota(self, code: str, name: str, default: int) -> Quota:
+        """A quota of the account; the documented default if Service Quotas gives none.
 
         The service code `cloudhsm` is UNCONFIRMED; if it is wrong, the documented default is used.
         """
@@ -42,11 +50,11 @@ class AwsClusterPlacement:
             with translated("servicequotas:ListServiceQuotas"):
                 answer = self._client("service-quotas").list_service_quotas(ServiceCode="cloudhsm")
         except HsmctlError:
-            return Quota(DOCUMENTED_CLUSTERS, documented=True)
+            return Quota(default, documented=True)
         for raw in answer.get("Quotas", ()):
-            if raw.get("QuotaCode") == _CLUSTERS or raw.get("QuotaName", "").lower() == "clusters":
+            if raw.get("QuotaCode") == code or raw.get("QuotaName", "").lower() == name:
                 return Quota(int(raw["Value"]), documented=False)
-        return Quota(DOCUMENTED_CLUSTERS, documented=True)
+        return Quota(default, documented=True)
 
 
 def _subnet(raw: Mapping[str, Any]) -> ClusterSubnet:

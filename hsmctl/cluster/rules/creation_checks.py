@@ -14,8 +14,8 @@ MODES = ("FIPS", "NON_FIPS")
 NETWORK_TYPES = ("IPV4", "DUALSTACK")
 RETENTION_DAYS = range(7, 380)
 MOST_SUBNETS = 10
-DOCUMENTED_CLUSTERS = 4
-"""Default quota of clusters per account and region; it can be raised (user guide, limits)."""
+DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS = 4, 6
+"""Default quotas of clusters and HSMs per account and region; they can be raised (user guide, limits)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -48,22 +48,23 @@ class CliConsoles:
         return self._clients.names()
 
     @contextmanager
-    def open(self, host: str, cluster_id: str) -> Iterator[CliConsole]:
-        """Open cloudhsm-cli on a host, for one cluster."""
+    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[CliConsole]:
+        """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration."""
         with self._clients.connected(host) as client, ExitStack() as stack:
-            yield CliConsole(client, cluster_id, self._gate, self._clock, stack)
+            yield CliConsole(client, cluster_id, self._gate, self._clock, stack, config)
 
 
 class CliConsole:
     """cloudhsm-cli on one connected host."""
 
     def __init__(
-        self, client: ConnectedClient, cluster_id: str, gate: LoginGate, clock: Clock, stack: ExitStack
+        self, client: ConnectedClient, cluster_id: str, gate: LoginGate, clock: Clock, stack: ExitStack, config: str
     ) -> None:
         """Nothing is started yet. Sessions are closed with `stack`."""
         self._machine, self._files, entry = client
         self._cli = entry.cli or CLI
-        self._config = f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
+        self._environment = ("env", f"CLOUDHSM_CONFIG_FILENAME={config}") if config else ()
+        self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
         self._cluster_id = cluster_id
         self._gate = gate
         self._clock = clock
@@ -124,7 +125,7 @@ class CliConsole:
     @contextmanager
     def _conversation(self) -> Iterator[CliDialog]:
         """Open an interactive session."""
-        words = (self._cli, "interactive", *self._which)
+        words = (*self._environment, self._cli, "interactive", *self._which)
         with ExitStack() as stack:
             terminal = self._machine.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
             stack.callback(terminal.close)
@@ -146,8 +147,9 @@ class CliConsole:
 
     @property
     def _which(self) -> tuple[str, ...]:
-        """The option that selects the cluster, if several are configured."""
-        return ("--cluster-id", self._cluster_id) if len(self._configuration.clusters) > 1 else ()
+        """The option that selects the cluster, if the host has configurations for several."""
+        several = len(self._configuration.clusters) > 1 or self._environment
+        return ("--cluster-id", self._cluster_id) if several else ()
 
 
 def _log_in(session: CliSession, login: Login, role: Role, factor: SigningKey | None) -> None:

@@ -41,7 +41,10 @@ exit 0""",
 _CONFIGURE = ("sh", "-c", 'set -f; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 _CLOSE = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
 _KEY = ("sh", "-c", 'IFS= read -r path; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path"')
-_OPTIONS = frozenset({"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"})
+_OPTIONS = frozenset(
+    {"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"}
+    | {"--cluster-id", "--region", "--hsm-ca-cert"}
+)
 _COMPONENTS = frozenset({"cli", "pkcs11", "dyn", "openssl-provider", "jce", "ksp"})
 """The components with a configure tool. Other files are for CLOUDHSM_CONFIG_FILENAME, which the tools ignore."""
 _VALUE = re.compile(r"[A-Za-z0-9_./:@+][A-Za-z0-9_./:@+-]*")
