@@ -6,6 +6,7 @@ import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 from typing import BinaryIO
 
@@ -45,6 +46,12 @@ def atomic_writer(path: Path, mode: int) -> Iterator[BinaryIO]:
         Path(temporary).unlink(missing_ok=True)
         raise
     _sync_folder(path.parent)
+
+
+def set_aside(path: Path) -> Path:
+    """Rename a damaged file to a name that no file has, so that it is neither used nor overwritten; returns that."""
+    names = (path.with_name(f"{path.name}.damaged{number or ''}") for number in count())
+    return path.rename(next(name for name in names if not name.exists()))
 
 
 def _sync_folder(folder: Path) -> None:

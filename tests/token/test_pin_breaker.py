@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from full_disk import full_disk
 from softhsm_token import PASSWORD, USER, make_token
 from token_world import FixedClock, ModuleWorld, module_replica
 from world import CLUSTER, FakeClock
@@ -248,3 +249,25 @@ def test_a_wrong_pin_reaches_a_real_token_once(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setenv("SOFTHSM2_CONF", str(make_token(tmp_path / "softhsm")))
     tried = attempts(tmp_path, Login(USER, Secret("wrong")), monkeypatch)
     assert [tried(), tried()] == [1, 1]
+
+
+def test_a_refusal_on_a_full_disk_is_kept_until_it_is_reset(tmp_path: Path) -> None:
+    refuse(breaker(tmp_path), login=Login("another", Secret(PIN)))
+    with full_disk():
+        refuse(breaker(tmp_path))
+    guard = breaker(tmp_path)
+    with pytest.raises(Denied, match="by hsm-1, so it is not tried again"), guard.gate(TWO, LOGIN, PATIENCE):
+        pass
+    guard.reset(guard.refused()[1:])
+    assert [each.user for each in guard.refused()] == ["another"]
+
+
+def test_a_damaged_key_allows_no_login_before_the_refusals_are_reset(tmp_path: Path) -> None:
+    refuse(breaker(tmp_path))
+    (tmp_path / "breaker.key").write_bytes(b"cut")
+    guard = breaker(tmp_path)
+    with pytest.raises(Conflict, match="cannot be recognized"), guard.gate(ONE, LOGIN, PATIENCE):
+        pass
+    guard.reset(guard.refused())
+    with guard.gate(ONE, LOGIN, PATIENCE):
+        assert (tmp_path / "breaker.key.damaged").read_bytes() == b"cut"

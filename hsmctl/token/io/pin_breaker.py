@@ -14,15 +14,17 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
+from urllib.parse import quote, unquote
 
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, PinRefused, Unreachable
 from hsmctl.base.ports import Clock
-from hsmctl.base.private_files import private_folder, write_private
-from hsmctl.base.text_format import instant
+from hsmctl.base.private_files import private_folder, set_aside, write_private
+from hsmctl.base.text_format import instant, shell_word
 from hsmctl.token.ports import Login, RefusedLogin
 from hsmctl.token.rules.replica import Replica
 
@@ -36,6 +38,7 @@ FRESH_SECONDS = 5.0
 """After an accepted login, this process may make further logins in parallel for this long: the password may change."""
 
 _LOOK_SECONDS = 0.01
+_KEY_BYTES = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +91,8 @@ class FileBreaker:
             Conflict: A newer hsmctl wrote the file, or the file is damaged.
         """
         with _errors_translated(self._path):
-            return _parse_refused(self._path.read_bytes(), self._path) if self._path.exists() else ()
+            listed = _parse_refused(self._path.read_bytes(), self._path) if self._path.exists() else ()
+            return tuple(dict.fromkeys((*listed, *map(_marked, self._markers()))))
 
     def reset(self, logins: Sequence[RefusedLogin]) -> None:
         """Forget these refusals."""
@@ -97,12 +101,24 @@ class FileBreaker:
 
     @cached_property
     def _key(self) -> bytes:
-        """The key of the fingerprints, created on first use. Without it, the file reveals nothing about a PIN."""
+        """The key of the fingerprints, created on first use. Without it, the file reveals nothing about a PIN.
+
+        Raises:
+            Conflict: It is lost, and with a new one a refused PIN would be tried again.
+        """
         path = self._folder / "breaker.key"
         with self._files_lock():
-            if not path.exists():
-                write_private(path, secrets.token_bytes(32))
-            return path.read_bytes()
+            if path.exists() and len(key := path.read_bytes()) == _KEY_BYTES:
+                return key
+            if refused := self.refused():
+                why = "it is missing or damaged, so refused PINs cannot be recognized"
+                raise Conflict(
+                    str(path), why, f"correct the PIN, then hsmctl login reset {shell_word(refused[0].user)}"
+                )
+            if path.exists():
+                set_aside(path)
+            write_private(path, key := secrets.token_bytes(_KEY_BYTES))
+            return key
 
     def _check(self, attempt: _Attempt) -> None:
         """Raise Denied if this PIN was refused before."""
@@ -111,11 +127,11 @@ class FileBreaker:
                 raise Denied(
                     f"user {known.user}",
                     f"this PIN was refused at {instant(known.at)} by {known.replica}, so it is not tried again",
-                    f"correct the PIN, or hsmctl login reset {known.user}",
+                    f"correct the PIN, or hsmctl login reset {shell_word(known.user)}",
                 )
 
     def _store_refusal(self, attempt: _Attempt, replica: Replica) -> None:
-        """Store a refusal."""
+        """Store a refusal; on a full disk in the name of an empty file, which needs no space."""
         now = RefusedLogin(
             realm=attempt.realm,
             user=attempt.user,
@@ -124,11 +140,21 @@ class FileBreaker:
             at=self._clock.now(),
         )
         with self._files_lock():
-            self._write((*self.refused(), now))
+            try:
+                self._write((*self.refused(), now))
+            except OSError:
+                parts = (quote(part, safe="") for part in (now.realm, now.user, now.fingerprint, now.replica))
+                (self._folder / "locks" / ",".join(("refused", *parts))).touch(0o600)
+
+    def _markers(self) -> list[Path]:
+        """The empty files that stand for refusals."""
+        return sorted(self._folder.glob("locks/refused,*,*,*,*"))
 
     def _write(self, logins: Sequence[RefusedLogin]) -> None:
         rows = [{**asdict(each), "at": each.at.isoformat()} for each in logins]
         write_private(self._path, json.dumps({"v": VERSION, "refused": rows}, indent=1).encode())
+        for marker in self._markers():
+            marker.unlink()
 
     @contextmanager
     def _user_lock(self, attempt: _Attempt, deadline: float) -> Iterator[None]:
@@ -188,17 +214,24 @@ def _unlocking_after(seconds: float, descriptor: int) -> Iterator[None]:
         timer.join()
 
 
+def _marked(marker: Path) -> RefusedLogin:
+    """The refusal that an empty file stands for."""
+    _, realm, user, fingerprint, replica = map(unquote, marker.name.split(",", 4))
+    at = datetime.fromtimestamp(marker.stat().st_mtime, UTC)
+    return RefusedLogin(realm=realm, user=user, fingerprint=fingerprint, replica=replica, at=at)
+
+
 def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
     """The refused logins in the file."""
     try:
-        document = json.loads(data)
+        document = json_document(data)
         if document["v"] > VERSION:
             raise Conflict(
                 str(path), f"its format is {document['v']}, this hsmctl knows up to {VERSION}", "update hsmctl"
             )
         return tuple(RefusedLogin(**{**row, "at": datetime.fromisoformat(row["at"])}) for row in document["refused"])
     except (KeyError, TypeError, ValueError) as error:
-        raise Conflict(str(path), f"it is damaged: {error!r}", f"remove it: rm {path}") from error
+        raise Conflict(str(path), "it is damaged, so refused PINs are unknown", "hsmctl doctor") from error
 
 
 @contextmanager
