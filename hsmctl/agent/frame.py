@@ -39,7 +39,7 @@ def read_frame(read_exactly: ReadExactly, limit: int) -> dict[str, Any] | None:
         raise Malformed("the stream ended inside a frame")
     try:
         message = json.loads(body)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise Malformed("a frame that is not JSON") from error
     if not isinstance(message, dict):
         raise Malformed("a frame that is not a JSON object")

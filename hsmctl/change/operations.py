@@ -138,7 +138,7 @@ class Operations:
     def lost(self) -> tuple[str, ...]:
         """Warnings about damaged lines of the journal: operations can be missing."""
         damaged = self.journal.damaged()
-        what = f"{numbered('line', damaged)} of the journal cannot be read"
+        what = f"the journal is damaged in {numbered('line', damaged)}"
         return (f"{what}: an open operation can be missing; see hsmctl doctor",) if damaged else ()
 
     def holder(self, operation: Operation) -> int | None:

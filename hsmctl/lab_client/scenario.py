@@ -23,6 +23,7 @@ WAIT_SECONDS = 120.0
 _LOOK_SECONDS = 0.5
 _ACTIONS = "use one of say, fault, generate, wait, clear"
 _KEY_SECONDS = 30.0
+_LARGEST = 10_000_000
 _EXAMPLE = "hsmctl help lab"
 _ABOUT = ("key", "user", "region")
 """Entries of a step that are passed to the fault unchanged."""
@@ -223,10 +224,13 @@ def _number(table: dict[str, Any], name: str) -> float:
 
     Raises:
         TypeError: it is something else.
+        ValueError: it is negative or too large.
     """
     value = table.pop(name)
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise TypeError(f"{name} must be a number, not {value!r}")
+    if not 0 <= value <= _LARGEST:
+        raise ValueError(f"{name} must be between 0 and {_LARGEST}")
     return value
 
 

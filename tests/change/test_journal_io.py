@@ -191,3 +191,10 @@ def test_a_journal_of_another_user_is_denied(tmp_path: Path) -> None:
     folder = tmp_path / "closed"
     folder.mkdir(mode=0o500)
     assert subprocess.run([sys.executable, "-c", code, folder / "journal.jsonl"], check=False).returncode == 4
+
+
+def test_a_garbled_line_that_is_still_json_counts_as_damaged(path: Path) -> None:
+    for kind in ("operation-started", "step-started"):
+        journal(path).append(kind, {})
+    path.write_bytes(path.read_bytes().replace(b"operation-", b"operatiom-"))
+    assert journal(path).damaged() == (1,)

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterable
-from io import BytesIO
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from scripted_terminal import PROMPT, ScriptedTerminal
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Unreachable
@@ -17,28 +16,6 @@ from hsmctl.base.secret import Secret
 from hsmctl.host.io import cli_prompt
 from hsmctl.host.io.cli_answers import users
 from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
-
-PROMPT = "\x1b[1maws-cloudhsm\x1b[0m > "
-
-
-class Script:
-    """A terminal that prints the next text after each line of input, in pieces of a given size."""
-
-    def __init__(self, texts: Iterable[str], size: int) -> None:
-        self.sent: list[bytes] = []
-        self._texts = iter([PROMPT, *texts])
-        self._size = size
-        self._left = BytesIO(next(self._texts).encode())
-
-    def send(self, data: bytes) -> None:
-        self.sent.append(data)
-        self._left = BytesIO(next(self._texts, "").encode())
-
-    def receive(self, deadline: float) -> bytes:
-        return self._left.read(self._size)
-
-    def close(self) -> None:
-        pass
 
 
 def listing(count: int, indent: int | None = 2) -> str:
@@ -50,7 +27,7 @@ def listing(count: int, indent: int | None = 2) -> str:
 @settings(max_examples=40, deadline=None)
 @given(st.integers(1, 5000), st.integers(0, 60), st.sampled_from([None, 2]))
 def test_an_answer_is_whole_however_it_is_cut(size: int, count: int, indent: int | None) -> None:
-    dialog = CliDialog(Script([listing(count, indent)], size), SystemClock(), 5)
+    dialog = CliDialog(ScriptedTerminal([listing(count, indent)], size), SystemClock(), 5)
     assert len(users(dialog.ask("user list"))) == count
 
 
@@ -58,7 +35,7 @@ def test_an_answer_is_whole_however_it_is_cut(size: int, count: int, indent: int
 @given(st.integers(1, 200), st.text(alphabet="ab >:\n", max_size=50))
 def test_a_password_is_sent_after_its_question_only(size: int, noise: str) -> None:
     texts = ["Enter password:", "\r\nConfirm password:", f'\r\n{{"error_code":0,"data":"ok"}}\r\n{PROMPT}']
-    terminal = Script([f"{noise.replace('>', '')}\n{texts[0]}", *texts[1:]], size)
+    terminal = ScriptedTerminal([f"{noise.replace('>', '')}\n{texts[0]}", *texts[1:]], size)
     dialog = CliDialog(terminal, SystemClock(), 5)
     assert dialog.ask("user create --username a --role admin", {PASSWORD: Secret("planted")}).says == "ok"
     assert terminal.sent[1:] == [b"planted\n"] * 2
@@ -68,7 +45,7 @@ def test_the_time_for_an_answer_grows_with_its_length() -> None:
     def seconds(count: int) -> float:
         text = listing(count)
         began = time.process_time()
-        CliDialog(Script([text], 4096), SystemClock(), 60).ask("user list")
+        CliDialog(ScriptedTerminal([text], 4096), SystemClock(), 60).ask("user list")
         return time.process_time() - began
 
     assert min(seconds(4000) for _ in range(3)) < 32 * min(seconds(500) for _ in range(3))
@@ -77,4 +54,4 @@ def test_the_time_for_an_answer_grows_with_its_length() -> None:
 def test_output_without_an_end_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cli_prompt, "_MOST_BYTES", 10_000)
     with pytest.raises(Unreachable, match="without an answer"):
-        CliDialog(Script(["x" * 20_000], 1000), SystemClock(), 5).ask("user list")
+        CliDialog(ScriptedTerminal(["x" * 20_000], 1000), SystemClock(), 5).ask("user list")

@@ -71,6 +71,10 @@ class FileJournal:
         self.append(_ACCEPTED, {"lines": list(lines)})
 
     def damaged(self) -> tuple[int, ...]:
+        """The numbers, from 1, of lines that cannot be read or are not what was written."""
+        return tuple(sorted({*self.unreadable(), *(max(1, number - 1) for number in self.broken())}))
+
+    def unreadable(self) -> tuple[int, ...]:
         """The numbers, from 1, of unreadable lines.
 
         Lines that a crash left incomplete and lines that were accepted do not count. An empty file has lost its first.
@@ -185,12 +189,9 @@ def plain(value: object) -> object:
 
 def _last_line(descriptor: int) -> _Line:
     """The file's last line with its newline; an incomplete line has none."""
-    end = os.fstat(descriptor).st_size
-    tail = b""
-    while end and b"\n" not in tail[:-1]:
-        start = max(0, end - 65_536)
-        tail = os.pread(descriptor, end - start, start) + tail
-        end = start
+    end, size = os.fstat(descriptor).st_size, 65_536
+    while b"\n" not in (tail := os.pread(descriptor, size, max(0, end - size)))[:-1] and size < end:
+        size *= 2
     return tail[tail.rfind(b"\n", 0, -1) + 1 :]
 
 
@@ -205,7 +206,7 @@ def _parsed(line: _Line, path: Path) -> dict[str, object] | None:
         version = int(str(record["v"]))
         if version <= VERSION and not (datetime.fromisoformat(str(record["at"])).tzinfo and record["kind"]):
             return None
-    except (ValueError, TypeError, KeyError):
+    except (ValueError, TypeError, KeyError, RecursionError):
         return None
     if version > VERSION:
         raise Conflict(str(path), f"its format is {version}, this hsmctl knows up to {VERSION}", "update hsmctl")

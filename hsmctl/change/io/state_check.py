@@ -75,7 +75,7 @@ def _access(path: Path, mode: int) -> Iterator[StateProblem]:
 
 def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
     try:
-        damaged, changed = journal.damaged(), journal.broken()
+        damaged, changed = journal.unreadable(), journal.broken()
     except HsmctlError as error:
         yield StateProblem(says=str(error), next_step=error.hint)
         return

@@ -137,7 +137,7 @@ def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
             _begin(told, name, record)
         elif name in told:
             # A garbled record is left out: its step then counts as uncertain and is looked for.
-            with suppress(KeyError, TypeError, ValueError):
+            with suppress(KeyError, TypeError, ValueError, OverflowError):
                 told[name] = _after(told[name], record)
     return tuple(told.values())
 
@@ -145,7 +145,7 @@ def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
 def _begin(told: dict[str, Operation], name: str, record: Mapping[str, Any]) -> None:
     try:
         operation = new_operation(name, plan_from_record(record["plan"]))
-    except (KeyError, TypeError, ValueError):
+    except (KeyError, TypeError, ValueError, OverflowError):
         return
     moment = _moment(record)
     told[name] = replace(
@@ -188,7 +188,9 @@ def _started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
 
 
 def _done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
-    return replace(step, state=StepState.DONE, found=dict(record["found"]), error="")
+    return replace(
+        step, state=StepState.DONE, found={name: str(value) for name, value in dict(record["found"]).items()}, error=""
+    )
 
 
 def _failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:

@@ -240,6 +240,8 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
     kept = {name: record[name] for name in ("title", "region", "account", "cluster_id")}
     # Plans in old journals do not have these fields.
     later = {name: record[name] for name in ("noun", "subject", "cost") if name in record}
+    if not all(isinstance(text, str) for text in {**kept, **later, "cluster_id": kept["cluster_id"] or ""}.values()):
+        raise ValueError("a field of the plan is no text")
     return Plan(
         **kept,
         **later,

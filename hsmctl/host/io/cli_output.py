@@ -19,6 +19,9 @@ from hsmctl.host.rules.cli_messages import as_error
 _ESCAPE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[()][0-9A-Za-z]|[=>78cDEHMNOZ])")
 """Terminal control sequences: CSI, OSC and short ones (ECMA-48)."""
 _EARLY = re.compile(r"^\s*Error: *(.*)$", re.MULTILINE)
+_OBJECT = re.compile(r'\{\s*"')
+_MOST_BROKEN = 100
+"""How many unreadable objects are skipped; each of them costs a pass over the whole text."""
 _DECODER = json.JSONDecoder()
 
 
@@ -60,13 +63,12 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
 
 def envelopes(text: str) -> Iterator[dict[str, Any]]:
     """Every JSON object with an error_code in a text, in order."""
-    plain = cleaned(text)
-    place = plain.find("{")
-    while place >= 0:
-        found, end = _object_at(plain, place)
+    plain, end, broken = cleaned(text), 0, 0
+    while broken < _MOST_BROKEN and (start := _OBJECT.search(plain, end)):
+        found, end = _object_at(plain, start.start())
+        broken += found is None
         if isinstance(found, dict) and "error_code" in found:
             yield found
-        place = plain.find("{", max(end, place + 1))
 
 
 def cleaned(text: str) -> str:
@@ -79,7 +81,7 @@ def _object_at(text: str, place: int) -> tuple[object, int]:
     try:
         return _DECODER.raw_decode(text, place)
     except (ValueError, RecursionError):
-        return None, place
+        return None, place + 1
 
 
 def _sentence(data: object) -> str:

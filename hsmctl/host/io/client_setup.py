@@ -7,7 +7,6 @@ configure-sdk-5). Configurations are changed only by the configure tools.
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -141,7 +140,7 @@ def _components(lines: Sequence[Sequence[str]]) -> Iterator[Component]:
     """Every component with a configuration file, with the version of its package if that is installed."""
     versions = {line[1]: line[2] for line in lines if line[0] == "version" and len(line) > 2}
     for line in lines:
-        if line[0] == "file" and len(line) == 4:
+        if line[0] == "file" and len(line) == 4 and re.fullmatch("[0-7]{1,4}", line[1]):
             name = PurePosixPath(line[3]).stem.removeprefix("cloudhsm-")
             yield _component(name, line[3], int(line[1], 8), line[2], versions.get(name, ""))
 
@@ -151,7 +150,7 @@ def _component(name: str, path: str, mode: int, encoded: str, version: str) -> C
     try:
         text = base64.b64decode(encoded, validate=True).decode(errors="replace")
         return replace(base, configuration=parse_configuration(path, text))
-    except binascii.Error:
+    except ValueError:
         return replace(base, problem="this user cannot read it")
     except Conflict as error:
         return replace(base, problem=error.why)
@@ -171,7 +170,8 @@ def _read(files: HostFiles, path: str) -> str:
 
 
 def _moment(lines: Sequence[Sequence[str]]) -> datetime:
-    seconds = next((int(line[1]) for line in lines if line[0] == "time"), 0)
+    """The host's time. A login script can print lines of its own before it."""
+    seconds = next((int(line[1]) for line in lines if re.fullmatch("time [0-9]{1,11}", " ".join(line))), 0)
     return datetime.fromtimestamp(seconds, UTC)
 
 

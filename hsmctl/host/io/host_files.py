@@ -6,10 +6,10 @@ them.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import Any
 
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.ports import Clock
 from hsmctl.host.ports import ClientHost, CommandResult
@@ -91,7 +91,7 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
         Conflict: it is not JSON as the configure tool writes it.
     """
     try:
-        raw = json.loads(text)
+        raw = json_document(text)
         clusters = tuple(_cluster(entry["cluster"]) for entry in raw["clusters"])
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise Conflict(path, "not a valid configuration file", "run the configure tool again") from error

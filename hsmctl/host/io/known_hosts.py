@@ -7,15 +7,14 @@ never matches a wildcard, so it is not used.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import hmac
-import re
 import shlex
 import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
@@ -159,7 +158,7 @@ def _matching(settings: SshSettings, text: str, file: Path | None) -> Iterator[K
             continue
         try:
             key = HostKey(words[1], base64.b64decode(words[2], validate=True))
-        except binascii.Error:
+        except ValueError:
             continue
         yield KnownHost(file, number, marker, key, exact)
 
@@ -176,12 +175,11 @@ def _hashed(field: str, name: str) -> bool:
     """Match `|1|salt|HMAC-SHA1 of the name`, as HashKnownHosts writes it."""
     try:
         salt, digest = (base64.b64decode(part, validate=True) for part in field.split("|")[2:])
-    except (binascii.Error, ValueError):
+    except ValueError:
         return False
     return hmac.compare_digest(hmac.digest(salt, name.encode(), "sha1"), digest)
 
 
 def _fits(pattern: str, name: str) -> bool:
     """Match a pattern of OpenSSH. It has only * and ?; brackets belong to a name with a port."""
-    wanted = "".join({"*": ".*", "?": "."}.get(letter, re.escape(letter)) for letter in pattern)
-    return re.fullmatch(wanted, name, re.DOTALL) is not None
+    return fnmatchcase(name, pattern.replace("[", "[[]"))

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 SUFFIX = "-cert-v01@openssh.com"
 """The end of every certificate's key type."""
-_FOREVER = 2**64 - 1
+_YEAR_10000 = 253_402_300_800
 _SHA1 = b"\x00\x00\x00\x07ssh-rsa"
 
 
@@ -36,9 +36,10 @@ def parsed(blob: bytes) -> SSHCertificate | None:
         return None
     try:
         found = load_ssh_public_identity(f"{type_of(blob)} {base64.b64encode(blob).decode()}".encode())
-    except (ValueError, UnsupportedAlgorithm):
+        # The authority's key is parsed only when it is asked for.
+        return found if isinstance(found, SSHCertificate) and authority(found) else None
+    except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         return None
-    return found if isinstance(found, SSHCertificate) else None
 
 
 def plain_key(blob: bytes) -> bytes:
@@ -66,7 +67,7 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
     """Why a certificate does not prove that a host has this name; empty if it does."""
     try:
         certificate.verify_cert_signature()
-    except (InvalidSignature, UnsupportedAlgorithm):
+    except (InvalidSignature, UnsupportedAlgorithm, ValueError):
         return "has a wrong signature"
     if _signed_with_sha1(certificate, blob):
         return "is signed with SHA-1"
@@ -94,4 +95,4 @@ def _blob(key: object) -> bytes:
 
 
 def _moment(seconds: int) -> str:
-    return "never" if seconds == _FOREVER else f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
+    return "never" if seconds >= _YEAR_10000 else f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"

@@ -248,6 +248,6 @@ def _jump(word: str) -> SshAddress:
 
 
 def _port(host: str, value: str) -> int:
-    if not value.isdecimal() or not 0 < int(value) < 65536:
+    if not value.isdecimal() or len(value) > 5 or not 0 < int(value) < 65536:
         raise UsageError(f"no SSH settings for {host}", f"{value} is not a port", HINT)
     return int(value)

@@ -50,7 +50,10 @@ def path(value: str, values: Mapping[str, str]) -> str:
         named = re.sub(r"\$\{(\w+)\}", lambda found: os.environ[found[1]], value)
     except KeyError as error:
         raise UsageError(value, f"the variable {error.args[0]} is not set", HINT) from None
-    return expanded(str(Path(named).expanduser()), values)
+    try:
+        return expanded(str(Path(named).expanduser()), values)
+    except (RuntimeError, ValueError):
+        raise UsageError(value, "it names the home folder of an unknown user", HINT) from None
 
 
 def checked_name(host: str, name: str) -> str:

@@ -172,6 +172,8 @@ def _token(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401 - anything JSON may h
     signatures = raw.get("signatures", []) if isinstance(raw, dict) else None
     if not isinstance(signatures, list) or not all(isinstance(each, dict) for each in signatures):
         raise TypeError("no token file")
+    if not all(isinstance(each.get("username", ""), str) for each in signatures):
+        raise TypeError("a signature has no user name")
     return dict(raw)
 
 

@@ -10,7 +10,7 @@ import re
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import decoded
 
-_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?-----END \1-----[^\S\n]*\n?", re.DOTALL)
+_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?(?:-----END \1-----[^\S\n]*\n?|\Z)", re.DOTALL)
 _PARAMETERS = (b"EC PARAMETERS", b"DSA PARAMETERS", b"DH PARAMETERS")
 _LENGTH = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
 _RSA_PSS = re.compile(

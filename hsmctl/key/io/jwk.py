@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import base64
 import binascii
-import json
 from collections.abc import Mapping
 from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import UsageError
 from hsmctl.key.io.key_parsing import AES_BYTES, import_private, import_public, parse_secret
 from hsmctl.key.io.public_keys import EC_CURVES, EC_NAMES, PublicKey, number_bytes
@@ -34,7 +34,7 @@ def parse_jwk(data: bytes) -> Imported:
         UsageError: The data is not a JWK, or tokens do not support this type.
     """
     try:
-        raw = json.loads(data)
+        raw = json_document(data)
         if isinstance(raw.get("keys"), list):
             if len(raw["keys"]) != 1:
                 why = f"the file is a JWK set with {len(raw['keys'])} keys"

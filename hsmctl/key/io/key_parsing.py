@@ -67,9 +67,12 @@ def parse_certificate(data: bytes) -> Imported | None:
     """The certificate in a file, or None."""
     load = x509.load_pem_x509_certificate if b"-----BEGIN CERTIFICATE" in data else x509.load_der_x509_certificate
     try:
-        read = load(data)
-    except ValueError:
+        return _import_certificate(load(data))
+    except (ValueError, TypeError, KeyError, x509.InvalidVersion):  # names are parsed only when they are asked for
         return None
+
+
+def _import_certificate(read: x509.Certificate) -> Imported:
     template: Values = {
         "class": 1,
         "certificate_type": 0,
@@ -163,5 +166,5 @@ def import_private(private: PrivateKey) -> Imported:
 
 def _der_integer(value: int) -> bytes:
     """Encode CKA_SERIAL_NUMBER as a DER INTEGER."""
-    raw = value.to_bytes((value.bit_length() // 8) + 1)
+    raw = value.to_bytes(max(value, ~value).bit_length() // 8 + 1, signed=True)
     return bytes([2, len(raw)]) + raw

@@ -47,7 +47,13 @@ class CryptographyVerifier:
         try:
             read = x509.load_der_x509_certificate(certificate)
             return Certified(point=_point(read), authority=_is_authority(read))
-        except (ValueError, x509.DuplicateExtension, UnsupportedAlgorithm):
+        except (
+            ValueError,
+            x509.InvalidVersion,
+            x509.DuplicateExtension,
+            x509.UnsupportedGeneralNameType,
+            UnsupportedAlgorithm,
+        ):
             return Certified(point=None, authority=True)
 
 

@@ -76,7 +76,7 @@ class Uri:
         if not re.fullmatch(f"({_SHARED})?({_NONE}|[0-9a-f]*)", mark):
             raise UsageError(f"invalid URI {text}", "its x-fingerprint is not hexadecimal", "hsmctl key list -o wide")
         slot = found.get("slot-id")
-        if slot is not None and not slot.isdigit():
+        if slot is not None and not re.fullmatch(rb"\d{1,20}", slot):
             raise UsageError(f"invalid URI {text}", "slot-id must be a number", "such as slot-id=0")
         return cls(
             token=found.get("token"),
@@ -189,7 +189,7 @@ def _attributes(part: str, separator: str, known: Sequence[str], text: str) -> d
         if name not in known or not equals or name in found:
             why = "it is given twice" if name in found else "it is not a PKCS#11 URI attribute"
             raise UsageError(f"invalid URI {text}", f"{name or pair}: {why}", f"choose from: {', '.join(known)}")
-        found[name] = unquote_to_bytes(value)
+        found[name] = unquote_to_bytes(value.encode(errors="surrogateescape"))
     return found
 
 

@@ -1,0 +1,56 @@
+"""Every parser of our own gives a result or the expected error for any input; scripts/fuzz searches further."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from parser_examples import examples
+from parsers import PARSERS, damaged
+
+from hsmctl.base.errors import UsageError
+from hsmctl.host.io.cli_output import answer
+from hsmctl.key.io.file_formats import single_object
+
+# cryptography warns of certificates that it still reads, such as those with a negative serial number.
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+FOUND = {
+    "frame": [b"[" * 2000],
+    "jwk": [b"[" * 2000],
+    "journal": [b"[" * 2000],
+    "uri": [b"pkcs11:object=caf\xe9", b"pkcs11:slot-id=" + b"9" * 5000],
+    "scenario": [b'title="t"\n[[step]]\n' + step for step in (b"wait=-1", b"wait=nan", b'fault="f"\nhsm=inf')],
+    "ssh-answer": [
+        *(b"time to update this host", b"file systems are full", b"identityfile ~nobody-at-all/key"),
+        *("* ssh-rsa é".encode(), b"*" * 40 + b"x ssh-rsa AAAA"),
+    ],
+}
+"""Inputs at which a parser once failed or did not end."""
+
+
+@pytest.mark.parametrize("name", PARSERS)
+def test_the_properties_hold_for_damaged_inputs(name):
+    chance, valid = Random(0), examples()[name]
+    for data in (*valid, *FOUND.get(name, ()), *(damaged(chance.choice(valid), chance) for _ in range(300))):
+        PARSERS[name](data)
+
+
+@settings(max_examples=50, derandomize=True)
+@given(st.binary() | st.text().map(str.encode), st.integers(0, 500))
+def test_the_properties_hold_for_any_bytes_alone_and_inside_a_valid_input(data, place):
+    for name, check in PARSERS.items():
+        valid = examples()[name][0]
+        check(data)
+        check(valid[:place] + data + valid[place:])
+
+
+def test_an_answer_is_found_after_any_number_of_log_lines_with_braces():
+    assert answer("user list", "Connection { id: 1 }\n" * 200_000 + '{"error_code": 0, "data": "x"}').says == "x"
+
+
+def test_a_block_that_is_cut_off_is_not_dropped_from_a_key_file():
+    whole = b"-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----\n"
+    with pytest.raises(UsageError, match="1 public key, 1 private key"):
+        single_object(whole + b"-----BEGIN PRIVATE KEY-----\n" * 30_000)
