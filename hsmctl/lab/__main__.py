@@ -6,8 +6,8 @@ Prints one JSON object: the answer, or `{"error": {"what", "why", "hint", "exit_
 from __future__ import annotations
 
 import argparse
+import gc
 import json
-import logging
 import os
 import resource
 import shutil
@@ -20,6 +20,8 @@ from hsmctl.lab import commands as command
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.faults.fault import Parameter, new_fault
 from hsmctl.lab.folder import LabFolder
+
+_COMMANDS = ("start", "serve", "status", "activate", "seed", "equip", "stop", "reset", "logs", "fault", "clone-for")
 
 
 def main(words: list[str]) -> int:
@@ -43,6 +45,8 @@ def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
             _answer(command.status(lab))
         case "activate":
             command.activate(lab, arguments.cluster_id)
+        case "seed":
+            _answer(command.seed(lab, arguments.hsm_id, arguments.count))
         case "equip":
             command.equip(lab, arguments.cluster_id)
         case "stop":
@@ -62,7 +66,7 @@ def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m hsmctl.lab", description="The lab's own commands.")
     commands = parser.add_subparsers(dest="command", required=True)
-    for name in ("start", "serve", "status", "activate", "equip", "stop", "reset", "logs", "fault", "clone-for"):
+    for name in _COMMANDS:
         each = commands.add_parser(name)
         each.add_argument("--home", required=True, help="the lab's folder")
         if name in ("start", "serve"):
@@ -74,6 +78,9 @@ def _parser() -> argparse.ArgumentParser:
             each.add_argument("--network", required=True)
         if name in ("activate", "equip"):
             each.add_argument("cluster_id")
+        if name == "seed":
+            each.add_argument("hsm_id")
+            each.add_argument("count", type=int)
         if name == "clone-for":
             each.add_argument("name")
             each.add_argument("--out")
@@ -120,6 +127,8 @@ def _options(arguments: argparse.Namespace) -> Options:
 
 def _serve(lab: LabFolder, options: Options) -> None:
     """Run the supervisor; it prints one line when the lab is ready, then only writes to the log."""
+    import logging
+
     from hsmctl.lab.supervisor import run
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process holds passwords
@@ -145,4 +154,5 @@ def _answer(answer: Mapping[str, object]) -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # the imported modules are no garbage, now or at exit
     sys.exit(main(sys.argv[1:]))

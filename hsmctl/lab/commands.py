@@ -25,10 +25,6 @@ from hsmctl.lab.context import environment
 from hsmctl.lab.faults.fault import KINDS, ActiveFaults, Fault
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.folder_owner import end_owner, exclusive_lock, wait_free
-from hsmctl.lab.hsm.managed_hsm import ManagedHsm
-from hsmctl.lab.hsm.program_clone import ProgramClones
-from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import module_path
 from hsmctl.lab.network.address_plan import Topology
 from hsmctl.lab.supervisor_client import SupervisorClient, find
 
@@ -68,6 +64,8 @@ def check_machine() -> None:
     Raises:
         Conflict: SoftHSM or the extra `lab` is missing.
     """
+    from hsmctl.lab.hsm.softhsm import module_path
+
     module_path()
     for package in ("werkzeug", "moto", "flask"):
         if find_spec(package) is None:
@@ -109,6 +107,15 @@ def activate(lab: LabFolder, cluster_id: str) -> None:
         Conflict: the lab is not running, or the cluster is not INITIALIZED.
     """
     _supervisor(lab).call("activate", cluster_id=cluster_id)
+
+
+def seed(lab: LabFolder, hsm_id: str, count: int) -> Mapping[str, Any]:
+    """Create the missing seed keys on an HSM; returns how many were `made`.
+
+    Raises:
+        HsmctlError: the lab is not running, or the HSM cannot store them.
+    """
+    return _supervisor(lab).call("seed", hsm_id=hsm_id, count=count)
 
 
 def equip(lab: LabFolder, cluster_id: str) -> None:
@@ -183,6 +190,8 @@ def reset(lab: LabFolder) -> None:
     Raises:
         Unreachable: a process does not end.
     """
+    from hsmctl.lab.hsm.program_clone import ProgramClones
+
     stop(lab)
     ProgramClones(lab).remove_all()
     for path in lab.everything():
@@ -239,6 +248,9 @@ def _pss_kib(pid: int) -> int | None:
 
 def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
     """The status of the HSMs of a stopped lab."""
+    from hsmctl.lab.hsm.managed_hsm import ManagedHsm
+    from hsmctl.lab.hsm.record import NodeRecord
+
     active, found = ActiveFaults(lab.faults), []
     for path in sorted(lab.nodes.glob("*/node.json")):
         hsm = ManagedHsm(NodeRecord.read(NodeFolder(path.parent)).place, NodeFolder(path.parent))

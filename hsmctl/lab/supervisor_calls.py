@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from hsmctl.base.errors import DeviceError
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.gateway import ControlCall
 from hsmctl.lab.client.host import EmulatedHost
@@ -18,6 +19,7 @@ from hsmctl.lab.faults.injection import FaultInjector
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
+from hsmctl.lab.hsm.seed_keys import write_seed_keys
 
 SETTLE_SECONDS = 60.0
 _PASSWORD_BYTES = 18
@@ -49,6 +51,7 @@ class SupervisorCalls:
             "status": self._status,
             "repair": self._repair,
             "activate": self._activate,
+            "seed": self._seed,
             "equip": self._equip,
             "stop": self._stop,
             "inject": self._inject,
@@ -82,6 +85,14 @@ class SupervisorCalls:
         self._fleet.activate(cluster_id, self._password("admin"), {CRYPTO_USER: self._password(CRYPTO_USER)})
         self._service.activate(cluster_id)
         return {}
+
+    def _seed(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
+        hsm = self._fleet.hsm(wanted["hsm_id"])
+        made = write_seed_keys(hsm.folder, CRYPTO_USER, wanted["count"])
+        try:
+            return {"made": self._fleet.events.report_created(hsm.place, CRYPTO_USER, made)}
+        except OSError as error:
+            raise DeviceError("cannot write the seed keys", str(error), "hsmctl lab status") from error
 
     def _equip(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         """Configure HSM addresses and customer CA on the client host."""

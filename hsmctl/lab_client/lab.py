@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
-from itertools import cycle, islice
 from typing import assert_never
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
@@ -22,9 +21,7 @@ from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.lab_client.ports import LabClone, LabControl, LabFaults, LabOptions, LabStatus
 from hsmctl.lab_client.scenario import ScenarioService
 from hsmctl.lab_client.tools import LabServices
-from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
 
-SEED_SECONDS = 600.0
 _PATIENCE = timedelta(seconds=5)
 """How long a step may take before it is reported, and before the HSMs and faults are checked."""
 _ENDED = ("dead",)
@@ -32,8 +29,6 @@ _ENDED = ("dead",)
 _NOT_UP = ("dead", "unresponsive", "building", "stopped")
 _KEPT_BY = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
 """The fault that keeps an HSM in a state, so that it never becomes ACTIVE."""
-RSA_SEEDS = 4
-"""RSA key pairs among the seed keys; few, because they take the longest to generate."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +62,7 @@ class LabService:
         while (cluster := self._cluster(tools)) is None or not self._complete(cluster, options):
             yield from self._next(tools, cluster, status, options)
         if len(cluster.hsms) == 1:
-            yield from self._seed(tools, cluster, options.seed_keys)
+            yield from self._seed(cluster, options.seed_keys)
         self._check_nodes(_NOT_UP)
         self.control.equip(cluster.cluster_id)
         yield f"{cluster.cluster_id} is ACTIVE with {len(cluster.active_hsms)} HSMs"
@@ -150,7 +145,7 @@ class LabService:
             self._pause(cluster)
             return
         if len(cluster.hsms) == 1:
-            yield from self._seed(tools, cluster, options.seed_keys)
+            yield from self._seed(cluster, options.seed_keys)
         # The lab can create HSMs in parallel; for AWS that is UNCONFIRMED, so it is used for the lab only.
         yield from self._apply(
             tools, tools.cluster.plan_add_hsms(cluster, emptiest_zones(cluster, missing), together=True)
@@ -189,18 +184,10 @@ class LabService:
                         f"hsmctl lab fault clear {fault.fault_id}",
                     )
 
-    def _seed(self, tools: LabServices, cluster: Cluster, count: int) -> Iterator[str]:
+    def _seed(self, cluster: Cluster, count: int) -> Iterator[str]:
         """Create the missing seed keys."""
-        if not count:
-            return
-        replica = tools.replicas(cluster)[0]
-        with tools.tokens.open(replica, tools.login(replica), self.clock.monotonic() + SEED_SECONDS) as token:
-            there = {key.identity.label for key in token.inventory().keys}
-            specs = [spec for spec in seed_specs(count) if spec.label not in there]
-            for spec in specs:
-                token.generate(spec)
-        if specs:
-            yield f"created {len(specs)} seed keys"
+        if count and (made := self.control.seed(cluster.hsms[0].hsm_id, count)):
+            yield f"created {made} seed keys"
 
     def _apply(self, tools: LabServices, plan: Plan) -> Iterator[str]:
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
@@ -218,26 +205,6 @@ class LabService:
                 if told != said:
                     yield words
                 said = told
-
-
-def seed_specs(count: int) -> tuple[KeySpec, ...]:
-    """`count` keys like those of a production cluster: mostly AES, some EC pairs, at most four RSA pairs."""
-    uses = ("db-kek", "tls-web", "jwt-sign", "backup-wrap", "pin-block", "code-sign", "tokenize", "card-iss")
-    specs = []
-    for number, use in enumerate(islice(cycle(uses), count)):
-        kind, size = _seed_kind(number)
-        label = f"{use}-{number:03d}".encode()
-        specs.append(KeySpec(kind=kind, size=size, label=label, key_id=number.to_bytes(4, "big")))
-    return tuple(specs)
-
-
-def _seed_kind(number: int) -> tuple[KeyKind, str]:
-    """Type and size of the seed key with this number."""
-    if number % 8 == 1 and number // 8 < RSA_SEEDS:
-        return KeyKind.RSA, "2048"
-    if number % 8 in (2, 5):
-        return KeyKind.EC, SIZES[KeyKind.EC][number // 8 % len(SIZES[KeyKind.EC])]
-    return KeyKind.AES, SIZES[KeyKind.AES][number % 3]
 
 
 def _words(event: Event) -> Iterator[str]:

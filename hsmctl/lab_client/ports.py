@@ -97,6 +97,10 @@ class LabControl(Protocol):
         """Activate a cluster as `cloudhsm-cli cluster activate` does, and create the lab's crypto user."""
         ...
 
+    def seed(self, hsm_id: str, count: int) -> int:
+        """Create those of `count` seed keys that an HSM does not have; returns their number."""
+        ...
+
     def equip(self, cluster_id: str) -> None:
         """Configure the client host's CloudHSM client for a cluster, unless it is already configured."""
         ...

@@ -17,7 +17,7 @@ import pytest
 from lab_kills import VICTIMS, Command, Makers, kill
 from live_lab import LiveLab, until
 
-from hsmctl.lab_client.lab import seed_specs
+from hsmctl.lab.hsm.seed_keys import seed_specs
 from hsmctl.lab_client.ports import LabOptions
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
 
@@ -25,7 +25,7 @@ ROUNDS = int(os.environ.get("HSMCTL_SURVIVAL_ROUNDS", "2"))
 SEED = os.environ.get("HSMCTL_SURVIVAL_SEED", "7")
 OPTIONS = LabOptions(hsms=3, zones=3, seed_keys=12)
 UP = ("lab", "up", "--hsms", "3", "--azs", "3", "--seed-keys", "12")
-UP_SECONDS, WORK_SECONDS = 5.0, 1.5
+UP_SECONDS, WORK_SECONDS = 3.0, 1.5
 """The latest time of a kill, in seconds."""
 LEGAL = (0, 3, 5, 7)
 """Allowed exit codes of a command during a kill: success, unknown, conflict, refused by the HSM."""

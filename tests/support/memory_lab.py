@@ -39,6 +39,9 @@ class FakeLab:
     def activate(self, cluster_id: str) -> None:
         self._plane.held[cluster_id] = replace(self._plane.held[cluster_id], state=ClusterState.ACTIVE)
 
+    def seed(self, hsm_id: str, count: int) -> int:
+        return count
+
     def equip(self, cluster_id: str) -> None:
         self.equipped = cluster_id
 

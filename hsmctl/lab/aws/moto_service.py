@@ -27,7 +27,7 @@ _ACCOUNT_HEADER = "HTTP_X_MOTO_ACCOUNT_ID"
 _log = logging.getLogger(__name__)
 
 Preparation = Callable[[str], None]
-"""Copies the lab's state into a service of moto, for a request in this region; "" before the journal is repeated."""
+"""Copies the lab's state into a service of moto, for a request in this region; "" before the first change."""
 
 
 class MotoService:
@@ -43,6 +43,8 @@ class MotoService:
         self._preparations = preparations
         self._lock = threading.RLock()
         self._dispatcher: Any = None
+        self._prepared = False
+        self._used: set[str] = set()
 
     def open_moto(self) -> None:
         """Import moto and repeat the journal, so that the first request does not have to wait."""
@@ -67,7 +69,7 @@ class MotoService:
 
     def subnets(self, region: str, names: Collection[str]) -> Mapping[str, SubnetPlace]:
         """Those of the named subnets that users created in EC2; imports moto only if there can be any."""
-        if self._dispatcher is None and not self._journal:
+        if "ec2" not in self._used and not self._journal:
             return {}
         self.open_moto()
         from moto.ec2.models import ec2_backends
@@ -98,10 +100,15 @@ class MotoService:
 
         moto_api_backends["global"].reset()
         self._dispatcher = DomainDispatcherApplication(_application)
-        for preparation in self._preparations.values():
-            preparation("")
         for entry in self._journal.entries():
             self._repeat(entry)
+
+    def _prepare_all(self) -> None:
+        """Prepare every service before the first change, which may refer to any; EC2 takes seconds to import."""
+        if not self._prepared:
+            self._prepared = True
+            for preparation in self._preparations.values():
+                preparation("")
 
     def _repeat(self, entry: JournalEntry) -> None:
         """Repeat a request; it fails if its object no longer exists, for example an HSM's network interface."""
@@ -125,6 +132,9 @@ class MotoService:
         call, environ = entry.call, self._environ(entry.call)
         if not self._has(environ):
             raise not_implemented(f"The service {call.service}")
+        self._used.add(call.service)
+        if changes(call):
+            self._prepare_all()
         if preparation := self._preparations.get(call.service):
             preparation(call.region)
         application = self._dispatcher.get_application(environ)

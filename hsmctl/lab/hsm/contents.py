@@ -15,6 +15,7 @@ from hsmctl.lab.folder import LabFolder, NodeFolder, copy_administration, write_
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.record import NodeRecord
+from hsmctl.lab.hsm.softhsm import copy_tokens
 
 _ANSWER_SECONDS = 10.0
 _BACKUP_SECONDS = 3.0
@@ -76,7 +77,7 @@ class Contents:
         if process := self._running(origin):
             process.call("snapshot", seconds, destination=str(destination.path))
         else:
-            shutil.copytree(source.tokens, destination.tokens)
+            copy_tokens(source.tokens, destination.tokens)
             copy_administration(source, destination)
         self._undo_key_faults(origin, destination.tokens)
         if source.certificate.exists():

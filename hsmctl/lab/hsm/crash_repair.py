@@ -13,6 +13,8 @@ from pathlib import Path
 from hsmctl.lab.hsm.key_value import public_keys_alone
 from hsmctl.lab.hsm.softhsm import (
     TOKEN_OBJECT,
+    add_lock_files,
+    file_names,
     increase_counter,
     is_complete,
     lock_file,
@@ -37,9 +39,9 @@ def repair_tokens(tokens: Path, backups: Path, quarantine: Path) -> tuple[str, .
         with locked(token) as counter:
             done += _repair_counter(token, counter)
             done += _repair_token(token, backups / f"{token.name}.object")
-            for name in sorted(object_files(token)):
-                done += _repair_object(token, name, quarantine / token.name)
+            done += _quarantine_incomplete(token, quarantine / token.name)
             done += _delete_leftovers(token)
+            add_lock_files(token)
     return tuple(done)
 
 
@@ -61,31 +63,30 @@ def _repair_counter(token: Path, counter: FileIO) -> Iterator[str]:
 
 def _repair_token(token: Path, backup: Path) -> Iterator[str]:
     """Restore a damaged `token.object`."""
-    if is_complete(token / TOKEN_OBJECT):
+    if is_complete(token, TOKEN_OBJECT):
         return
-    if is_complete(backup):
+    if is_complete(backup.parent, backup.name):
         shutil.copyfile(backup, token / TOKEN_OBJECT)
         yield f"{token.name}: {TOKEN_OBJECT} restored from its backup"
     else:
         yield f"{token.name}: {TOKEN_OBJECT} is damaged and has no backup"
 
 
-def _repair_object(token: Path, name: str, quarantine: Path) -> Iterator[str]:
-    """Move an incomplete object to quarantine; create the missing lock file of a complete one."""
-    if is_complete(token / name):
-        lock_file(token, name).touch(mode=0o600)
-        return
-    _quarantine(token, name, quarantine)
-    yield f"{token.name}: {name} is incomplete; moved to quarantine"
+def _quarantine_incomplete(token: Path, quarantine: Path) -> Iterator[str]:
+    for name in sorted(object_files(token)):
+        if not is_complete(token, name):
+            _quarantine(token, name, quarantine)
+            yield f"{token.name}: {name} is incomplete; moved to quarantine"
 
 
 def _delete_leftovers(token: Path) -> Iterator[str]:
     """Delete lock files without an object, and incomplete temporary files."""
-    for path in sorted(token.iterdir()):
-        orphan = path.suffix == ".lock" and not path.with_suffix(".object").exists()
-        if orphan or path.suffix == ".new":
-            path.unlink()
-            yield f"{token.name}: {path.name} deleted"
+    names = file_names(token)
+    for name in sorted(names):
+        stem, _, suffix = name.rpartition(".")
+        if suffix == "new" or (suffix == "lock" and f"{stem}.object" not in names):
+            (token / name).unlink()
+            yield f"{token.name}: {name} deleted"
 
 
 def _quarantine(token: Path, name: str, quarantine: Path) -> None:

@@ -57,7 +57,7 @@ class Fleet:
         self.on_activated: Callable[[str], None] = lambda _: None
         """Called with the id of a cluster after one of its HSMs is activated."""
         self.replicator = Replicator(self._folder, self._replicas, effects)
-        self._events = ProcessEvents(
+        self.events = ProcessEvents(
             audit=audit,
             replicator=self.replicator,
             folder=self._folder,
@@ -259,7 +259,7 @@ class Fleet:
 
     def _start_process(self, hsm: ManagedHsm) -> None:
         hsm_id = hsm.place.hsm_id
-        hsm.start(partial(self._events.handle, hsm.place))
+        hsm.start(partial(self.events.handle, hsm.place))
         self.on_change(hsm_id)
         hsm.set_behavior(self._effects.behavior(hsm_id))
 

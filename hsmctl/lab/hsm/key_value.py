@@ -48,7 +48,6 @@ _CHECK_VALUE_BYTES = 3
 _BLOCK = 16
 _HALVES = (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
 _CURVES = {
-    bytes.fromhex("06052b81040021"): "SECP224R1",
     bytes.fromhex("06082a8648ce3d030107"): "SECP256R1",
     bytes.fromhex("06052b81040021"): "SECP224R1",
     bytes.fromhex("06052b81040022"): "SECP384R1",
@@ -209,16 +208,24 @@ def public_part(stored: StoredObject, token_key: bytes) -> bytes:
 
 def _new_pair(stored: StoredObject, token_key: bytes) -> tuple[Values, Values]:
     """The public and private values of a new key pair of the same type and size."""
-    from cryptography.hazmat.primitives.asymmetric import ec, rsa
-
     if stored.number(CKA_KEY_TYPE) == CKK_RSA:
-        bits = int.from_bytes(decrypted(stored, CKA_MODULUS, token_key)).bit_length()
-        return _rsa_values(rsa.generate_private_key(_PUBLIC_EXPONENT, bits).private_numbers())
-    key = ec.generate_private_key(_curve(stored, token_key))
-    return {CKA_EC_POINT: _point(key)}, {CKA_VALUE: _number(key.private_numbers().private_value)}
+        return new_rsa_pair(_of(stored, CKA_MODULUS, token_key).bit_length())
+    return new_ec_pair(decrypted(stored, CKA_EC_PARAMS, token_key))
 
 
-def _rsa_values(key: rsa.RSAPrivateNumbers) -> tuple[Values, Values]:
+def new_ec_pair(parameters: bytes) -> tuple[Values, Values]:
+    """The public and private values of a new key pair on the curve with these CKA_EC_PARAMS."""
+    from cryptography.hazmat.primitives.asymmetric import ec
+
+    key, curve = ec.generate_private_key(_named_curve(parameters)), {CKA_EC_PARAMS: parameters}
+    return {**curve, CKA_EC_POINT: _point(key)}, {**curve, CKA_VALUE: _number(key.private_numbers().private_value)}
+
+
+def new_rsa_pair(bits: int) -> tuple[Values, Values]:
+    """The public and private values of a new RSA key pair."""
+    from cryptography.hazmat.primitives.asymmetric import rsa
+
+    key = rsa.generate_private_key(_PUBLIC_EXPONENT, bits).private_numbers()
     public = {CKA_MODULUS: _number(key.public_numbers.n), CKA_PUBLIC_EXPONENT: _number(key.public_numbers.e)}
     primes = (key.p, key.q, key.dmp1, key.dmq1, key.iqmp)
     private = {number: _number(value) for number, value in zip(_CKA_PRIMES, primes, strict=True)}
@@ -226,14 +233,18 @@ def _rsa_values(key: rsa.RSAPrivateNumbers) -> tuple[Values, Values]:
 
 
 def _curve(stored: StoredObject, token_key: bytes) -> ec.EllipticCurve:
-    """The curve of a key.
+    return _named_curve(decrypted(stored, CKA_EC_PARAMS, token_key))
+
+
+def _named_curve(parameters: bytes) -> ec.EllipticCurve:
+    """The curve of a key with these CKA_EC_PARAMS.
 
     Raises:
         Conflict: it is not an elliptic curve key, or the lab does not support its curve.
     """
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    name = _CURVES.get(decrypted(stored, CKA_EC_PARAMS, token_key))
+    name = _CURVES.get(parameters)
     if name is None:
         raise Conflict("key type not supported", "the lab supports AES, RSA and EC keys", "choose another key")
     curve: ec.EllipticCurve = getattr(ec, name)()

@@ -34,13 +34,14 @@ from hsmctl.lab.hsm.object_file import (
     IncompleteObject,
     Kind,
     StoredObject,
+    boolean_attribute,
+    number_attribute,
 )
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import object_files, read_object, remove_object, write_object
 
 _OWNER = 0xC8534841
 """A vendor-defined attribute of shared copies: the name of the owner."""
-_TRUE, _FALSE = b"\xff", b"\0"
 MISSING = "missing"
 
 
@@ -158,8 +159,8 @@ class Keyring:
         check = secret_check_value(kind, value)
         edit = {
             **stored_values(key.stored, {CKA_VALUE: value, CKA_CHECK_VALUE: check}, self.token_key),
-            CKA_KEY_TYPE: Attribute(Kind.ULONG, _ulong(key_attributes.NUMBERS[kind])),
-            CKA_VALUE_LEN: Attribute(Kind.ULONG, _ulong(len(value))),
+            CKA_KEY_TYPE: number_attribute(key_attributes.NUMBERS[kind]),
+            CKA_VALUE_LEN: number_attribute(len(value)),
         }
         stored = StoredObject(key.stored.generation, {**key.stored.attributes, **edit})
         write_object(self._tokens / key.owner, key.name, stored)
@@ -212,7 +213,7 @@ class Keyring:
             elif name not in key_attributes.FLAGS or value not in ("true", "false"):
                 raise Refused("", f"Attribute {name} can not be set to {value}")
             elif key_attributes.FLAGS[name] in stored.attributes:
-                edit[key_attributes.FLAGS[name]] = Attribute(Kind.BOOLEAN, _TRUE if value == "true" else _FALSE)
+                edit[key_attributes.FLAGS[name]] = boolean_attribute(on=value == "true")
         return edit
 
     def _all(self) -> Iterator[HsmKey]:
@@ -240,10 +241,6 @@ class Keyring:
             except (FileNotFoundError, IncompleteObject):
                 continue  # removed, or not complete yet
             yield name, seen.stored
-
-
-def _ulong(value: int) -> bytes:
-    return value.to_bytes(8, "big")
 
 
 def _hex(value: str) -> bytes:

@@ -60,30 +60,30 @@ class KeyLimits:
             Refused: it has the maximum number.
         """
         paired = wanted.get("kind") in PAIRED
-        new = 2 if paired else 1
-        names = [path for token in self._tokens.iterdir() for path in _objects(token)]
-        if len(names) + new > self.most.keys:
+        self.check_room(int(not paired), int(paired))
+
+    def check_room(self, single: int, pairs: int) -> None:
+        """Check that the HSM can store so many more single keys and key pairs.
+
+        Raises:
+            Refused: it cannot.
+        """
+        files = [(token, name) for token in self._tokens.iterdir() for name in object_files(token)]
+        if len(files) + single + 2 * pairs > self.most.keys:
             raise Refused("CKR_DEVICE_MEMORY", f"the HSM holds {self.most.keys} keys")
         # Reading every file is slow, so it is done only near the limit.
-        if (
-            paired
-            and len(names) + new > self.most.asymmetric
-            and self._count_pair_keys(names) + new > self.most.asymmetric
-        ):
+        allowed = self.most.asymmetric - 2 * pairs
+        if pairs and len(files) > allowed and self._count_pair_keys(files) > allowed:
             raise Refused("CKR_DEVICE_MEMORY", f"the HSM holds {self.most.asymmetric} asymmetric keys")
 
-    def _count_pair_keys(self, paths: list[Path]) -> int:
+    def _count_pair_keys(self, files: list[tuple[Path, str]]) -> int:
         known = self._is_pair
-        self._is_pair = {path.name: known[path.name] if path.name in known else _is_pair_key(path) for path in paths}
+        self._is_pair = {name: known[name] if name in known else _is_pair_key(token, name) for token, name in files}
         return sum(self._is_pair.values())
 
 
-def _objects(token: Path) -> list[Path]:
-    return [token / name for name in object_files(token)]
-
-
-def _is_pair_key(path: Path) -> bool:
+def _is_pair_key(token: Path, name: str) -> bool:
     try:
-        return read_object(path.parent, path.name).number(CKA_CLASS) in (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
+        return read_object(token, name).number(CKA_CLASS) in (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
     except (FileNotFoundError, IncompleteObject):
         return False

@@ -6,10 +6,8 @@ Imports little, because there can be 32 of these processes.
 from __future__ import annotations
 
 import os
-import shutil
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,7 +21,7 @@ from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import module_path, object_files, remove_object
+from hsmctl.lab.hsm.softhsm import copy_tokens, module_path, object_files, remove_object
 from hsmctl.lab.hsm.user import HsmUsers, UserRole, Verdict
 from hsmctl.token.rules.hsm_limits import limits
 
@@ -111,6 +109,8 @@ class Node:
 
         SoftHSM finds new tokens only at its start, so the module is restarted and all sessions are opened again.
         """
+        from concurrent.futures import ThreadPoolExecutor
+
         from hsmctl.lab.hsm import provision
 
         with self.lock:
@@ -190,7 +190,7 @@ class Node:
     def snapshot(self, destination: Path) -> None:
         """Copy tokens, users and policies to a new folder."""
         with self.lock:
-            shutil.copytree(self.folder.tokens, destination / "tokens")
+            copy_tokens(self.folder.tokens, destination / "tokens")
             copy_administration(self.folder, NodeFolder(destination))
 
     def _repair(self) -> list[ChangeReport]:

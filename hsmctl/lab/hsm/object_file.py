@@ -6,12 +6,11 @@ numbers are big-endian with 64 bits.
 
 from __future__ import annotations
 
-import io
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import BinaryIO, NamedTuple
+from typing import NamedTuple
 
 LABEL, SERIAL, FLAGS, SO_BLOB, USER_BLOB = range(0x80005349, 0x8000534E)
 """The attributes of `token.object`."""
@@ -45,6 +44,25 @@ class Attribute(NamedTuple):
     value: bytes
 
 
+_HEAD = struct.Struct(">QQ")
+_BOOLEANS = tuple(Attribute(Kind.BOOLEAN, bytes([value])) for value in range(256))
+"""Most attributes are booleans; all objects share them."""
+_UNITS: Mapping[int, tuple[Kind, int]] = {
+    kind: (kind, unit) for kind, unit in ((Kind.BYTES, 1), (Kind.MAP, 1), (Kind.MECHANISMS, 8))
+}
+"""The kinds that are stored with a length, and the bytes that it counts as one."""
+
+
+def boolean_attribute(*, on: bool) -> Attribute:
+    """A boolean as it is stored."""
+    return _BOOLEANS[0xFF if on else 0]
+
+
+def number_attribute(value: int) -> Attribute:
+    """An unsigned long as it is stored."""
+    return Attribute(Kind.ULONG, value.to_bytes(8))
+
+
 @dataclass(frozen=True, slots=True)
 class StoredObject:
     """The contents of an object file; byte strings of private objects are encrypted with the token key."""
@@ -70,15 +88,13 @@ def parse(data: bytes) -> StoredObject:
     Raises:
         IncompleteObject: the file is incomplete.
     """
-    stream = io.BytesIO(data)
-    generation = _u64(stream)
-    attributes: dict[int, Attribute] = {}
-    while stream.tell() < len(data):
-        number, kind = _u64(stream), _u64(stream)
-        attributes[number] = _attribute(stream, kind)
+    try:
+        attributes = _attributes(data)
+    except (struct.error, IndexError):
+        raise IncompleteObject("the file ends early") from None
     if not attributes:
         raise IncompleteObject("the file has no attributes")
-    return StoredObject(generation, attributes)
+    return StoredObject(int.from_bytes(data[:8]), attributes)
 
 
 def serialize(stored: StoredObject) -> bytes:
@@ -103,33 +119,35 @@ def parse_complete(data: bytes) -> StoredObject:
         IncompleteObject: the file or the object is incomplete.
     """
     stored = parse(data)
-    if any(attribute not in stored.attributes for attribute in _required(stored)):
-        raise IncompleteObject("an attribute is missing")
-    if any(not stored.attributes[attribute].value for attribute in _required(stored)):
-        raise IncompleteObject("the key value is missing")
+    for attribute in _required(stored):
+        if attribute not in stored.attributes:
+            raise IncompleteObject("an attribute is missing")
+        if not stored.attributes[attribute].value:
+            raise IncompleteObject("the key value is missing")
     return stored
 
 
-def _u64(stream: BinaryIO) -> int:
-    data = stream.read(8)
-    if len(data) < 8:
+def _attributes(data: bytes) -> dict[int, Attribute]:
+    """The attributes of a file, in one loop: an HSM reads every file at its start."""
+    attributes: dict[int, Attribute] = {}
+    place, end, boolean, ulong = 8, len(data), Kind.BOOLEAN, Kind.ULONG
+    while place < end:
+        number, kind = _HEAD.unpack_from(data, place)
+        if kind == boolean:
+            attributes[number] = _BOOLEANS[data[place + 16]]
+            place += 17
+        elif kind == ulong:
+            place += 24
+            attributes[number] = Attribute(ulong, data[place - 8 : place])
+        elif kind in _UNITS:
+            start, (kind, unit) = place + 24, _UNITS[kind]
+            place = start + unit * int.from_bytes(data[start - 8 : start])
+            attributes[number] = Attribute(kind, data[start:place])
+        else:
+            raise IncompleteObject(f"unknown attribute kind {kind}")
+    if place > end:
         raise IncompleteObject("the file ends early")
-    return int.from_bytes(data)
-
-
-def _attribute(stream: BinaryIO, kind: int) -> Attribute:
-    if kind not in tuple(Kind):
-        raise IncompleteObject(f"unknown attribute kind {kind}")
-    if kind == Kind.BOOLEAN:
-        length = 1
-    elif kind == Kind.ULONG:
-        length = 8
-    else:
-        length = _u64(stream) * (8 if kind == Kind.MECHANISMS else 1)
-    value = stream.read(length)
-    if len(value) < length:
-        raise IncompleteObject("the file ends early")
-    return Attribute(Kind(kind), value)
+    return attributes
 
 
 def _required(stored: StoredObject) -> tuple[int, ...]:

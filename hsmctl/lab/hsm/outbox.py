@@ -11,8 +11,7 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
-from hsmctl.lab.hsm.object_file import IncompleteObject
-from hsmctl.lab.hsm.softhsm import object_files, read_object
+from hsmctl.lab.hsm.softhsm import is_complete, object_files
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +79,7 @@ class Outbox:
         return tuple(
             name
             for name in sorted(object_files(token))
-            if (token / name).stat().st_mtime_ns >= began and _is_complete(token, name)
+            if (token / name).stat().st_mtime_ns >= began and is_complete(token, name)
         )
 
     def _write(self, entry: ChangeReport) -> ChangeReport:
@@ -100,11 +99,3 @@ class Outbox:
 
 def _number(path: Path) -> int:
     return int(path.name)
-
-
-def _is_complete(token: Path, name: str) -> bool:
-    try:
-        read_object(token, name)
-    except IncompleteObject:
-        return False
-    return True

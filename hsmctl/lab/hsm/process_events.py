@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -43,6 +43,16 @@ class ProcessEvents:
                 self._fill_token(place.hsm_id, event["user"])
             case kind if kind in set(ObjectChangeKind):
                 self._replicate(place.hsm_id, process, event)
+
+    def report_created(self, place: HsmPlace, user: str, keys: Iterable[tuple[str, ...]]) -> int:
+        """Log and replicate keys that are written without the HSM's process; returns their number."""
+        count = 0
+        for names in keys:
+            self.audit.handle(place, {"event": "created", "names": names})
+            change = ObjectChange(hsm_id=place.hsm_id, kind=ObjectChangeKind.CREATED, user=user, names=names)
+            self.replicator.submit(change, lambda _: None)
+            count += 1
+        return count
 
     def _fill_token(self, hsm_id: str, user: str) -> None:
         """Copy the keys of a user from another HSM, after the user was created on this HSM later than there."""

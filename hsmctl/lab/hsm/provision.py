@@ -16,7 +16,7 @@ from pathlib import Path
 from hsmctl.lab.folder import NodeFolder, write_private
 from hsmctl.lab.hsm.limits import check_user_fits
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import TOKEN_OBJECT, make_token, token_object
+from hsmctl.lab.hsm.softhsm import TOKEN_OBJECT, add_lock_files, make_token, token_object
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 
@@ -58,6 +58,7 @@ def build_program_clone(folder: NodeFolder, name: str, token_key: str, token: Pa
     serial = f"{digest[:8]}{_OUTSIDE_SLOT:08x}"
     made = token_object(label=name, serial=serial, token_key=bytes.fromhex(token_key), pin=pin)
     (token / TOKEN_OBJECT).write_bytes(made)
+    add_lock_files(token)
     folder.tokens.mkdir(mode=0o700, parents=True)
     token.replace(folder.tokens / token.name)
     folder.configure()

@@ -81,12 +81,39 @@ def make_token(folder: Path, data: bytes) -> None:
     _write(folder / TOKEN_OBJECT, data)
 
 
+def file_names(token: Path) -> set[str]:
+    """The names of all files of a token."""
+    return set(os.listdir(token))  # noqa: PTH208 - a Path for each of thousands of files is slow
+
+
 def object_files(folder: Path) -> Iterator[str]:
     """The names of all object files of a token, including incomplete ones, without `token.object`."""
     with os.scandir(folder) as entries:
         for entry in entries:
             if entry.name.endswith(".object") and entry.name != TOKEN_OBJECT:
                 yield entry.name
+
+
+def read_file(token: Path, name: str) -> bytes:
+    """The contents of a file of a token. Without pathlib, which takes longer than reading such a small file."""
+    with FileIO(f"{token}/{name}") as stream:
+        return stream.readall()
+
+
+def copy_tokens(source: Path, target: Path) -> None:
+    """Copy a folder of tokens to a new one, without lock files: a backup needs none. See `add_lock_files`."""
+    target.mkdir(mode=0o700, parents=True)
+    for token in filter(Path.is_dir, source.iterdir()):
+        (copy := target / token.name).mkdir(mode=0o700)
+        for name in ("generation", TOKEN_OBJECT, *object_files(token)):
+            _write(f"{copy}/{name}", read_file(token, name))
+
+
+def add_lock_files(token: Path) -> None:
+    """Create the missing lock files of a token and its objects."""
+    names = file_names(token)
+    for name in {f"{name.removesuffix('.object')}.lock" for name in names if name.endswith(".object")} - names:
+        _write(f"{token}/{name}", b"")
 
 
 def read_object(token: Path, name: str) -> StoredObject:
@@ -96,7 +123,7 @@ def read_object(token: Path, name: str) -> StoredObject:
         FileNotFoundError: the object does not exist.
         IncompleteObject: it is incomplete.
     """
-    return parse_complete((token / name).read_bytes())
+    return parse_complete(read_file(token, name))
 
 
 def write_object(token: Path, name: str, stored: StoredObject) -> None:
@@ -183,10 +210,13 @@ def lock_file(token: Path, name: str) -> Path:
     return (token / name).with_suffix(".lock")
 
 
-def _write(path: Path, data: bytes) -> None:
+def _write(path: Path | str, data: bytes) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "wb") as stream:
-        stream.write(data)
+    try:
+        while data:
+            data = data[os.write(descriptor, data) :]
+    finally:
+        os.close(descriptor)
 
 
 def _set_owner(token: Path, *made: Path) -> None:
@@ -243,10 +273,10 @@ def _lock(descriptor: int, token: Path) -> None:
             return
 
 
-def is_complete(path: Path) -> bool:
+def is_complete(folder: Path, name: str) -> bool:
     """Whether a file is a complete token or object."""
     try:
-        parse_complete(path.read_bytes())
+        read_object(folder, name)
     except (FileNotFoundError, IncompleteObject):
         return False
     return True

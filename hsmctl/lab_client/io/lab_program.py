@@ -35,6 +35,10 @@ class LabProgram:
         """Activate a cluster as `cloudhsm-cli cluster activate` does, and create the lab's crypto user."""
         self._run("activate", cluster_id)
 
+    def seed(self, hsm_id: str, count: int) -> int:
+        """Create those of `count` seed keys that an HSM does not have; returns their number."""
+        return int(self._run("seed", hsm_id, str(count))["made"])
+
     def equip(self, cluster_id: str) -> None:
         """Configure the client host's CloudHSM client for a cluster, unless it is already configured."""
         self._run("equip", cluster_id)

@@ -17,9 +17,13 @@ from hsmctl.cli.root import run
 from hsmctl.lab import commands
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab.hsm.object_file import parse
+from hsmctl.lab.hsm.key_attributes import label
+from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.new_objects import new_objects
+from hsmctl.lab.hsm.object_file import Kind, parse
+from hsmctl.lab.hsm.record import NodeRecord
+from hsmctl.lab.hsm.seed_keys import seed_specs
 from hsmctl.lab.hsm.softhsm import object_files, remove_object
-from hsmctl.lab_client.lab import seed_specs
 from hsmctl.lab_client.ports import LabOptions
 from hsmctl.token.rules.key import PAIRED, KeyKind, KeySpec
 
@@ -54,6 +58,21 @@ def check(lab: LiveLab, *options: str) -> tuple[int, Any]:
     with redirect_stdout(answer), redirect_stderr(io.StringIO()):
         code = run(["sync", "check", "--via", "lab-node", "-o", "json", *options], None, environ)
     return code, json.loads(answer.getvalue())["data"]
+
+
+def test_written_seed_keys_have_the_attributes_of_those_that_softhsm_generates(lab: LiveLab) -> None:
+    def shape(stored):
+        return sorted(
+            (code, kind, bool(value) if kind is Kind.BYTES else value)
+            for code, (kind, value) in stored.attributes.items()
+        )
+
+    folder = LabFolder(lab.folder).node(lab.hsms()[0].hsm_id)
+    keyring = Keyring(folder.tokens, lambda: NodeRecord.read(folder))
+    generated = [(label(key.stored, keyring.token_key), shape(key.stored)) for key in keyring.visible(None)]
+    for spec in SEEDS.values():
+        for written in new_objects(spec, keyring.token_key) if spec is not HMAC else ():
+            assert (spec.label.decode(), shape(written)) in generated
 
 
 def test_every_seed_key_proves_itself_on_every_hsm(lab: LiveLab) -> None:

@@ -1,0 +1,110 @@
+"""New AES, RSA and EC keys as stored objects, with the attributes that SoftHSM gives the keys it generates.
+
+SoftHSM rewrites the file of a new key once for each attribute, and reads the whole folder for each key. That is too
+slow for thousands of seed keys.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from hsmctl.agent.operations_create import CURVES
+from hsmctl.lab.hsm import key_attributes
+from hsmctl.lab.hsm.key_value import Values, new_ec_pair, new_rsa_pair, secret_check_value, stored_values
+from hsmctl.lab.hsm.object_file import (
+    CKA_CHECK_VALUE,
+    CKA_CLASS,
+    CKA_ID,
+    CKA_KEY_TYPE,
+    CKA_LABEL,
+    CKA_VALUE,
+    CKA_VALUE_LEN,
+    CKO_PRIVATE_KEY,
+    CKO_PUBLIC_KEY,
+    CKO_SECRET_KEY,
+    Attribute,
+    Kind,
+    StoredObject,
+    boolean_attribute,
+    number_attribute,
+)
+from hsmctl.token.rules.key import KeyKind, KeySpec
+
+_CKA_MODULUS_BITS, _CKA_KEY_GEN_MECHANISM = 0x121, 0x166
+_MECHANISMS = {KeyKind.AES: 0x1080, KeyKind.RSA: 0x0000, KeyKind.EC: 0x1040}
+"""CKM_AES_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_EC_KEY_PAIR_GEN."""
+_FLAGS = {
+    **key_attributes.FLAGS,
+    "sign-recover": 0x109,
+    "verify-recover": 0x10B,
+    "copyable": 0x171,
+    "always-authenticate": 0x202,
+}
+_ALL = "token private local modifiable copyable destroyable"
+_HIDDEN = "sensitive always-sensitive never-extractable"
+_PUBLIC, _PRIVATE = f"{_ALL} verify verify-recover", f"{_ALL} {_HIDDEN} sign sign-recover"
+_NOT_PRIVATE = "extractable wrap-with-trusted always-authenticate"
+
+
+class _Flags(NamedTuple):
+    """The names of the boolean attributes that are set, and of those that are not."""
+
+    on: str
+    off: str
+
+
+_DEFAULTS = {
+    (KeyKind.AES, CKO_SECRET_KEY): _Flags(
+        f"{_ALL} {_HIDDEN} encrypt decrypt wrap unwrap sign verify", "extractable wrap-with-trusted trusted derive"
+    ),
+    (KeyKind.RSA, CKO_PUBLIC_KEY): _Flags(f"{_PUBLIC} encrypt wrap", "trusted derive"),
+    (KeyKind.RSA, CKO_PRIVATE_KEY): _Flags(f"{_PRIVATE} decrypt unwrap", f"{_NOT_PRIVATE} derive"),
+    (KeyKind.EC, CKO_PUBLIC_KEY): _Flags(_PUBLIC, "trusted derive encrypt wrap"),
+    (KeyKind.EC, CKO_PRIVATE_KEY): _Flags(f"{_PRIVATE} derive", f"{_NOT_PRIVATE} decrypt unwrap"),
+}
+_OF_KEYS = {0x110: Kind.BYTES, 0x111: Kind.BYTES, 0x40000600: Kind.MECHANISMS}
+"""CKA_START_DATE, CKA_END_DATE, CKA_ALLOWED_MECHANISMS."""
+_OF_PAIRS = {0x101: Kind.BYTES, 0x129: Kind.BYTES}
+"""CKA_SUBJECT, CKA_PUBLIC_KEY_INFO."""
+_WRAP_TEMPLATE, _UNWRAP_TEMPLATE = {0x40000211: Kind.MAP}, {0x40000212: Kind.MAP}
+_EMPTY = {
+    CKO_SECRET_KEY: _OF_KEYS | _WRAP_TEMPLATE | _UNWRAP_TEMPLATE,
+    CKO_PUBLIC_KEY: _OF_KEYS | _OF_PAIRS | _WRAP_TEMPLATE,
+    CKO_PRIVATE_KEY: _OF_KEYS | _OF_PAIRS | _UNWRAP_TEMPLATE,
+}
+"""The attributes that exist without a value, by class."""
+
+
+def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
+    """A secret key, or a public and a private key in this order; not extractable, and with the default uses."""
+    if spec.kind is KeyKind.AES:
+        secret = secrets.token_bytes(int(spec.size) // 8)
+        values = {CKA_VALUE: secret, CKA_CHECK_VALUE: secret_check_value(spec.kind, secret)}
+        return (_object(spec, CKO_SECRET_KEY, {CKA_VALUE_LEN: len(secret)}, values, token_key),)
+    if spec.kind is KeyKind.RSA:
+        (public, private), size = new_rsa_pair(int(spec.size)), {_CKA_MODULUS_BITS: int(spec.size)}
+    else:
+        (public, private), size = new_ec_pair(CURVES[spec.size]), {}
+    return (
+        _object(spec, CKO_PUBLIC_KEY, size, public, token_key),
+        _object(spec, CKO_PRIVATE_KEY, {}, private, token_key),
+    )
+
+
+def _object(
+    spec: KeySpec, object_class: int, size: Mapping[int, int], values: Values, token_key: bytes
+) -> StoredObject:
+    flags = _DEFAULTS[spec.kind, object_class]
+    attributes = {
+        CKA_CLASS: number_attribute(object_class),
+        CKA_KEY_TYPE: number_attribute(key_attributes.NUMBERS[spec.kind]),
+        _CKA_KEY_GEN_MECHANISM: number_attribute(_MECHANISMS[spec.kind]),
+        **{code: number_attribute(value) for code, value in size.items()},
+        **{_FLAGS[name]: boolean_attribute(on=True) for name in flags.on.split()},
+        **{_FLAGS[name]: boolean_attribute(on=False) for name in flags.off.split()},
+        **{code: Attribute(kind, b"") for code, kind in _EMPTY[object_class].items()},
+    }
+    named = {**values, CKA_LABEL: spec.label, CKA_ID: spec.key_id}
+    return StoredObject(1, attributes | stored_values(StoredObject(1, attributes), named, token_key))

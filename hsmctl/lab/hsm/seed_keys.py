@@ -1,0 +1,85 @@
+"""The keys with which a lab starts, written directly into the token of its first HSM."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterator, Sequence
+from itertools import cycle, islice
+from pathlib import Path
+
+from hsmctl.agent.ckr import Refused
+from hsmctl.base.errors import DeviceError
+from hsmctl.lab.folder import NodeFolder
+from hsmctl.lab.hsm.key_value import decrypted
+from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.limits import KeyLimits, limits
+from hsmctl.lab.hsm.new_objects import new_objects
+from hsmctl.lab.hsm.object_file import CKA_LABEL, StoredObject
+from hsmctl.lab.hsm.record import NodeRecord
+from hsmctl.lab.hsm.softhsm import write_object
+from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind, KeySpec
+
+_USES = ("db-kek", "tls-web", "jwt-sign", "backup-wrap", "pin-block", "code-sign", "tokenize", "card-iss")
+_RSA_PAIRS = 4
+"""Few, because they take the longest to generate."""
+_ONLY_AES_FROM = 6_600
+"""With more key pairs, the seed keys would exceed the 3,333 asymmetric keys that an HSM holds."""
+
+
+def seed_specs(count: int) -> tuple[KeySpec, ...]:
+    """`count` keys like those of a production cluster: mostly AES, some EC pairs, at most four RSA pairs."""
+    specs = []
+    for number, use in enumerate(islice(cycle(_USES), count)):
+        kind, size = _seed_kind(number)
+        label = f"{use}-{number:03d}".encode()
+        specs.append(KeySpec(kind=kind, size=size, label=label, key_id=number.to_bytes(4, "big")))
+    return tuple(specs)
+
+
+def write_seed_keys(folder: NodeFolder, user: str, count: int) -> Iterator[tuple[str, ...]]:
+    """Create those of the first `count` seed keys that a user does not have; yields the object files of each.
+
+    Raises:
+        DeviceError: they do not fit into the HSM; then none is created.
+        OSError: the token cannot be written.
+    """
+    record = NodeRecord.read(folder)
+    keyring = Keyring(folder.tokens, lambda: record)
+    there = {
+        (decrypted(key.stored, CKA_LABEL, keyring.token_key), key.public): key.name
+        for key in keyring.visible(user)
+        if key.owner == user
+    }
+    room = KeyLimits(folder.tokens, limits(record.place.hsm_type))
+    missing = [spec for spec in seed_specs(min(count, room.most.keys + 1)) if (spec.label, False) not in there]
+    _check_room(room, missing)
+    for spec in missing:
+        yield _write(folder.tokens / user, new_objects(spec, keyring.token_key), there.get((spec.label, True)))
+
+
+def _write(token: Path, objects: Sequence[StoredObject], left_over: str | None) -> tuple[str, ...]:
+    """Write a key or key pair; `left_over` is the public key of an interrupted attempt, which is replaced."""
+    names = [f"{uuid.uuid4()}.object" for _ in objects]
+    if left_over and len(objects) > 1:
+        names[0] = left_over
+    for name, stored in zip(names, objects, strict=True):
+        write_object(token, name, stored)
+    return tuple(names)
+
+
+def _check_room(room: KeyLimits, specs: Sequence[KeySpec]) -> None:
+    pairs = sum(spec.kind in PAIRED for spec in specs)
+    try:
+        room.check_room(len(specs) - pairs, pairs)
+    except Refused as refused:
+        hint = "hsmctl lab reset --yes, then hsmctl lab up with fewer --seed-keys"
+        raise DeviceError("too many seed keys", f"{refused.what}, and a pair counts as two", hint) from refused
+
+
+def _seed_kind(number: int) -> tuple[KeyKind, str]:
+    """Type and size of the seed key with this number."""
+    if number % 8 == 1 and number // 8 < _RSA_PAIRS:
+        return KeyKind.RSA, "2048"
+    if number % 8 in (2, 5) and number < _ONLY_AES_FROM:
+        return KeyKind.EC, SIZES[KeyKind.EC][number // 8 % len(SIZES[KeyKind.EC])]
+    return KeyKind.AES, SIZES[KeyKind.AES][number % 3]
