@@ -12,7 +12,7 @@ from parsers import PARSERS, damaged
 
 from hsmctl.base.errors import UsageError
 from hsmctl.host.io.cli_output import answer
-from hsmctl.key.io.file_formats import single_object
+from hsmctl.key.io.file_formats import file_parts
 
 # cryptography warns of certificates that it still reads, such as those with a negative serial number.
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
@@ -52,5 +52,5 @@ def test_an_answer_is_found_after_any_number_of_log_lines_with_braces():
 
 def test_a_block_that_is_cut_off_is_not_dropped_from_a_key_file():
     whole = b"-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----\n"
-    with pytest.raises(UsageError, match="1 public key, 1 private key"):
-        single_object(whole + b"-----BEGIN PRIVATE KEY-----\n" * 30_000)
+    with pytest.raises(UsageError, match="PRIVATE KEY at line 4 has no END line"):
+        file_parts(whole + b"-----BEGIN PRIVATE KEY-----\n" * 30_000)

@@ -13,6 +13,8 @@ from hsmctl.agent.operations_mechanism import NAMES, prepare_mechanism
 from hsmctl.agent.operations_token import find_one, objects, open_session, template
 from hsmctl.agent.operations_use import call_with_buffer, functions
 
+_CKO_DATA = 0
+"""The only class whose objects can have equal fingerprints and different public values."""
 _PUBLIC_VALUES: Mapping[int, tuple[str, ...]] = {
     0: ("value", "application", "object_id"),
     1: ("value", "subject", "issuer", "serial_number"),
@@ -45,7 +47,7 @@ def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
 
     reference = args.get("key") or {}
     with open_session(module, session) as token:
-        item = find_one(token, module.reader(session), reference)
+        item = find_one(token, module.reader(session), reference, any_equal=reference.get("class") != _CKO_DATA)
         values = {}
         for name in _PUBLIC_VALUES[reference["class"]]:
             try:

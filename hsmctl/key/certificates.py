@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 
-from hsmctl.base.errors import Conflict
-from hsmctl.key.public_half import other_half
-from hsmctl.token.ports import CertificateMaker, KeyFormats, Sign, Token
-from hsmctl.token.rules.algorithms import signature_input, signing_method
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.ports import Clock
+from hsmctl.key.key_pairs import KeyPairs, named_alike
+from hsmctl.token.ports import CertificateMaker, KeyFormats, Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import TokenOpener, find_one
+
+_UNREADABLE = CertificateFacts(
+    subject="(unreadable)", issuer="", serial="", not_before="", not_after="", authority=False, sha256=""
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,7 +29,7 @@ class StoredCertificate:
     key: Key
     facts: CertificateFacts
     has_private: bool
-    """Whether the token holds a private key with the same id."""
+    """Whether the token holds a private key with the same id, and its public key is not known to be another."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +39,8 @@ class KeyCertificates:
     door: TokenOpener
     formats: KeyFormats
     maker: CertificateMaker
+    pairs: KeyPairs
+    clock: Clock
 
     def request(
         self, replicas: Sequence[Replica], name: KeyName, subject: Subject, digest: str, *, seconds: float
@@ -45,7 +53,7 @@ class KeyCertificates:
 
         def work(replica: Replica, token: Token) -> bytes:
             private, public = self._pair(replica, token, name)
-            return self.maker.request(public, subject, self._signer(token, private), digest)
+            return self.maker.request(public, subject, self.pairs.signer(token, private), digest)
 
         return self.door.change(replicas, seconds, work)
 
@@ -68,7 +76,7 @@ class KeyCertificates:
 
         def work(replica: Replica, token: Token) -> bytes:
             private, public = self._pair(replica, token, name)
-            return self.maker.self_signed(public, subject, self._signer(token, private), digest, days, ca=ca)
+            return self.maker.self_signed(public, subject, self.pairs.signer(token, private), digest, days, ca=ca)
 
         return self.door.change(replicas, seconds, work)
 
@@ -88,13 +96,12 @@ class KeyCertificates:
 
         Raises:
             Conflict: As in `request`; or the CA certificate belongs to another key or would be rejected by CloudHSM, or
-                the CSR's
-                signature is invalid. The key was not used.
+                the CSR's signature is invalid. The key was not used.
         """
 
         def work(replica: Replica, token: Token) -> str:
             private, public = self._pair(replica, token, name)
-            sign = self._signer(token, private)
+            sign = self.pairs.signer(token, private)
 
             def announced(data: bytes, algorithm: str, digest: str) -> bytes:
                 before(private)
@@ -110,41 +117,63 @@ class KeyCertificates:
         Raises:
             Conflict: As in `request`.
         """
-        return self.door.look(replicas, seconds, lambda replica, token: self._pair(replica, token, name, "pem"))
+        private, public = self.door.look(replicas, seconds, lambda replica, token: self._pair(replica, token, name))
+        return private, self.formats.encoded(public, "pem")
 
-    def id_of_key(self, replicas: Sequence[Replica], name: KeyName, imported: Imported, *, seconds: float) -> bytes:
-        """The id of a key, for a certificate that is to be stored beside it.
+    def of_key(
+        self, replicas: Sequence[Replica], name: KeyName, certificates: Sequence[Imported], *, seconds: float
+    ) -> tuple[Key, Imported]:
+        """A key, and the one of these certificates that is its own.
 
         Raises:
-            Conflict: No key matches, or the certificate belongs to another key.
+            Conflict: No key matches, or every certificate belongs to another key.
         """
 
-        def look(replica: Replica, token: Token) -> bytes:
-            found = find_one(token, name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name)
-            private = found.identity.object_class is ObjectClass.PRIVATE
-            public = self._public_half(token, found) if private else self._encoded(token, found, "der")
-            if self.maker.public_key(bytes(imported.template["value"])) != public:
-                why = f"its public key is not that of {found.identity}"
-                raise Conflict(f"cannot store the certificate {imported.says}", why, "name the certificate's own key")
-            return found.identity.key_id
+        def look(replica: Replica, token: Token) -> tuple[Key, Imported]:
+            key = find_one(token, name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name)
+            return key, self.own_certificate(token, key, certificates)
 
         return self.door.look(replicas, seconds, look)
 
-    def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
-        """The only certificate with the id of a private key, PEM.
+    def id_of_key(self, replicas: Sequence[Replica], name: KeyName, imported: Imported, *, seconds: float) -> bytes:
+        """The id of a key, for its certificate; raises Conflict as `of_key` does."""
+        return self.of_key(replicas, name, [imported], seconds=seconds)[0].identity.key_id
+
+    def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
+        """The certificate for a key; after a renewal, the one that has begun and expires last.
 
         Raises:
-            Conflict: The name matches no private key, or there is not exactly one such certificate.
+            Conflict: Every certificate belongs to another key.
+        """
+        public = self.pairs.own(token, key, [each.public_key for each in certificates])
+        if not public:
+            why = f"its public key is not that of {key.identity}"
+            raise Conflict(f"cannot use the certificate {certificates[0].says}", why, "name the certificate's own key")
+        return max((each for each in certificates if each.public_key == public), key=self._validity)
+
+    def stored_for(self, replica: Replica, token: Token, key: Key) -> list[Imported]:
+        """The certificates with the id or label of a key.
+
+        Raises:
+            Conflict: There is none.
+        """
+        found = [each for each in named_alike(token, key) if each.identity.object_class is ObjectClass.CERTIFICATE]
+        if not found:
+            why = f"{replica.name} holds 0 with its id or label"
+            raise Conflict(f"cannot find the certificate of {key.identity}", why, "--ca-cert FILE")
+        return [self.formats.certificates(token.objects.values(each).get("value", b""))[0] for each in found]
+
+    def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
+        """The current certificate of a private key on its token, PEM.
+
+        Raises:
+            Conflict: The name matches no private key, or the token has no certificate for it.
         """
 
         def look(replica: Replica, token: Token) -> str:
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-            key_id = private.identity.key_id
-            found = token.objects.find({"class": 1, "id": key_id}) if key_id else ()
-            if len(found) != 1:
-                why = f"{replica.name} holds {len(found)} with its id"
-                raise Conflict(f"cannot find the certificate of {name.text}", why, "--ca-cert FILE")
-            return self.formats.public(found[0], token.objects.values(found[0]), "pem").decode()
+            found = self.own_certificate(token, private, self.stored_for(replica, token, private))
+            return ssl.DER_cert_to_PEM_cert(bytes(found.template["value"]))
 
         return self.door.look(replicas, seconds, look)
 
@@ -152,39 +181,25 @@ class KeyCertificates:
         """The replica that answered, and its certificates."""
 
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
-            privates = {key.identity.key_id for key in token.objects.find({"class": 3})}
-            found = [
-                StoredCertificate(
-                    key=key,
-                    facts=self.maker.facts(token.objects.values(key).get("value", b"")),
-                    has_private=bool(key.identity.key_id) and key.identity.key_id in privates,
-                )
-                for key in token.objects.find({"class": 1})
-            ]
-            return replica.name, tuple(found)
+            return replica.name, tuple(self._stored(token, key) for key in token.objects.find({"class": 1}))
 
         return self.door.look(replicas, seconds, look)
 
-    def _pair(self, replica: Replica, token: Token, name: KeyName, encoding: str = "der") -> tuple[Key, bytes]:
-        """A private key and its encoded public key."""
+    def _stored(self, token: Token, key: Key) -> StoredCertificate:
+        der, key_id = token.objects.values(key).get("value", b""), key.identity.key_id
+        try:
+            facts = self.maker.facts(der)
+        except UsageError:
+            return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
+        privates = token.objects.find({"class": 3, "id": key_id}) if key_id else ()
+        agrees = any(self.pairs.known(token, each) in (b"", self.maker.public_key(der)) for each in privates)
+        return StoredCertificate(key=key, facts=facts, has_private=agrees)
+
+    def _validity(self, certificate: Imported) -> tuple[bool, str]:
+        facts = self.maker.facts(bytes(certificate.template["value"]))
+        return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
+
+    def _pair(self, replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
+        """A private key and its public key, DER."""
         private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-        return private, self._public_half(token, private, encoding)
-
-    def _public_half(self, token: Token, private: Key, encoding: str = "der") -> bytes:
-        """The public key of a private one, from its own values or from the public object."""
-        values = token.objects.values(private)
-        if "modulus" in values and "public_exponent" in values:
-            return self.formats.public(private, values, encoding)
-        return self._encoded(token, other_half(token, private), encoding)
-
-    def _encoded(self, token: Token, key: Key, encoding: str) -> bytes:
-        return self.formats.public(key, token.objects.values(key), encoding)
-
-    def _signer(self, token: Token, private: Key) -> Sign:
-        def sign(data: bytes, algorithm: str, digest: str) -> bytes:
-            how = signing_method(private, algorithm, digest or "sha256")
-            given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
-            made = token.uses.use("sign", private, how.mechanism, given).data
-            return self.formats.der_signature(made) if algorithm == "ecdsa" else made
-
-        return sign
+        return private, self.pairs.public(token, private)

@@ -262,7 +262,9 @@ def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, ob
     """
     if wanted.allow_duplicate:
         return
-    for attribute, value in (("label", wanted.label), ("id", wanted.key_id)):
+    # A renewed certificate has the id of its key, as the old one does.
+    unique_id = b"" if object_class is ObjectClass.CERTIFICATE else wanted.key_id
+    for attribute, value in (("label", wanted.label), ("id", unique_id)):
         for key in token.objects.find({attribute: value}) if value else ():
             if key.identity.object_class is object_class:
                 shown = value.hex() if attribute == "id" else str(key.identity)

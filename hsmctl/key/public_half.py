@@ -7,8 +7,7 @@ from contextlib import contextmanager
 
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.token.ports import Token, Value
-from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName, choose
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 
 
@@ -35,24 +34,6 @@ def public_half_beside(
         if made:
             token.objects.destroy(made)
         raise
-
-
-def other_half(token: Token, private: Key) -> Key:
-    """The public key with the private key's id, or with its label if there is no id.
-
-    Raises:
-        Conflict: There is none, or several.
-    """
-    identity = private.identity
-    wanted = {"id": identity.key_id} if identity.key_id else {"label": identity.label}
-    found = token.objects.find({"class": 2, **wanted})
-    if not found:
-        raise Conflict(
-            f"the public key of {identity} is missing",
-            "it cannot be read from an EC private key",
-            "import the public key with the same --id: hsmctl key import",
-        )
-    return choose(KeyName(text=str(identity)), found, (ObjectClass.PUBLIC,))
 
 
 def _same_point(shown: bytes, point: Value) -> bool:

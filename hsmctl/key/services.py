@@ -16,6 +16,8 @@ from hsmctl.key.cluster_attributes import KeyAttributes
 from hsmctl.key.copy_plans import KeyCopy
 from hsmctl.key.derive import KeyDerive
 from hsmctl.key.import_export import KeyMove
+from hsmctl.key.issuer import CertificateIssuer
+from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.list_and_generate import KeyService
 from hsmctl.key.replication_check import ReplicationCheck
@@ -39,6 +41,7 @@ class KeyServices:
     derive: KeyDerive
     move: KeyMove
     certificates: KeyCertificates
+    issuer: CertificateIssuer
     change: KeyChange
     rotate: KeyRotate
     copy: KeyCopy
@@ -86,6 +89,9 @@ def key_services(access: KeyAccess) -> KeyServices:
     change = KeyChange(
         clock=clock, door=door, journal=journal, attributes=attributes, holds=access.holds, place=access.replica
     )
+    maker = CryptographyCertificates(clock)
+    pairs = KeyPairs(formats=formats, maker=maker)
+    certificates = KeyCertificates(door=door, formats=formats, maker=maker, pairs=pairs, clock=clock)
     return KeyServices(
         bill=_bill(clock),
         door=door,
@@ -99,7 +105,8 @@ def key_services(access: KeyAccess) -> KeyServices:
         lint=KeyLinter(clock=clock, journal=journal, history=access.history, console=access.console, login=login),
         change=change,
         rotate=KeyRotate(door=door, journal=journal, change=change, key=access.key, place=access.replica),
-        certificates=KeyCertificates(door=door, formats=formats, maker=CryptographyCertificates(clock)),
+        certificates=certificates,
+        issuer=CertificateIssuer(certificates=certificates, journal=journal),
     )
 
 

@@ -217,12 +217,22 @@ class TokenSpeed(Protocol):
 class KeyFormats(Protocol):
     """Keys, points and signatures in file formats. All methods raise UsageError for unreadable data."""
 
-    def parse(self, data: bytes, kind: str, passphrase: Callable[[], Secret]) -> Imported:
-        """The key or certificate in a file: PEM, DER, PKCS#8, JWK; for kind `aes` or `generic`, raw bytes."""
+    def parse(
+        self, data: bytes, kind: str, passphrase: Callable[[], Secret], *, encoding: str = "auto", kid: str = ""
+    ) -> Imported:
+        """The one key or certificate in a file; the arguments are the options of `key import`."""
+        ...
+
+    def certificates(self, data: bytes, passphrase: Callable[[], Secret] | None = None) -> list[Imported]:
+        """The certificates in a file, at least one."""
         ...
 
     def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
         """A public key or certificate as pem, der, jwk or ssh."""
+        ...
+
+    def encoded(self, public: bytes, encoding: str) -> bytes:
+        """Convert a public key from DER to pem, jwk or ssh."""
         ...
 
     def raw_signature(self, der: bytes, size: int = 0) -> bytes:
@@ -267,7 +277,11 @@ class CertificateMaker(Protocol):
         ...
 
     def public_key(self, der: bytes) -> bytes:
-        """The public key in a certificate, DER."""
+        """The public key in a certificate, DER; empty if it cannot be read."""
+        ...
+
+    def signed_by(self, public: bytes, data: bytes, signature: bytes) -> bool:
+        """Whether a signature with SHA-256, as `Sign` makes it, is valid for a public key, DER."""
         ...
 
     def facts(self, der: bytes) -> CertificateFacts:

@@ -16,18 +16,28 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
-from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported
-from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, read_all, with_token_options
+from hsmctl.key.commands.import_export import (
+    check_change_allowed,
+    imported_view,
+    passphrase_of,
+    passphrase_option,
+    show_imported,
+)
+from hsmctl.key.commands.token_options import (
+    KEY_FILE_LIMIT,
+    TokenChoice,
+    break_glass_option,
+    check_new_file,
+    read_all,
+    with_token_options,
+)
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_data import Subject
 from hsmctl.token.rules.key_name import KeyName
 
 if TYPE_CHECKING:
-    from hsmctl.base.secret import Secret
     from hsmctl.token.ports import Token
     from hsmctl.token.rules.replica import Replica
-
-_MOST = 65_536
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +99,7 @@ def request_certificate(
 ) -> int:
     """Create a certificate signing request for a key on a token."""
     name = KeyName.parse(key)
+    check_new_file(out)
     pem = session.hsmctl.keys.certificates.request(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
     )
@@ -121,6 +132,7 @@ def sign_own_certificate(
 ) -> int:
     """Create a self-signed certificate for a key on a token."""
     name = KeyName.parse(key)
+    check_new_file(out)
     pem = session.hsmctl.keys.certificates.self_signed(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
     )
@@ -131,24 +143,44 @@ def sign_own_certificate(
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--label", required=True, help="Label of the certificate (CKA_LABEL).")
 @click.option("--key", metavar="KEY", help="The certificate's key; the certificate gets the same id.")
+@click.option("--allow-duplicate", is_flag=True, help="Store the certificate even if its label is already in use.")
+@passphrase_option
 @break_glass_option
 @with_token_options
 def import_certificate(
-    session: Session, choice: TokenChoice, file: str, label: str, key: str | None, break_glass: str
+    session: Session,
+    choice: TokenChoice,
+    file: str,
+    label: str,
+    key: str | None,
+    passphrase_file: Path | None,
+    break_glass: str,
+    *,
+    allow_duplicate: bool,
 ) -> int:
-    """Store a certificate on the token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster)."""
+    """Store a certificate on the token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
+
+    Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
+    """
     from hsmctl.key.import_export import ImportOptions
 
     check_change_allowed(session, choice, break_glass)
     services = session.hsmctl.keys
-    imported = services.formats.parse(read_all(file, _MOST, "certificate"), "certificate", _no_passphrase)
-    if imported.object_class is not ObjectClass.CERTIFICATE:
-        raise UsageError(file, f"it holds a {imported.object_class}", "hsmctl key import")
-    replicas, key_id = choice.single_token(), b""
-    if key is not None:
-        key_id = services.certificates.id_of_key(replicas, KeyName.parse(key), imported, seconds=choice.seconds)
-    wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id)
+    found = services.formats.certificates(
+        read_all(file, KEY_FILE_LIMIT, "certificate"), passphrase_of(file, passphrase_file)
+    )
+    name = None if key is None else KeyName.parse(key)
+    choice = choice.of(name.uri) if name else choice
+    replicas, key_id, imported = choice.single_token(), b"", found[0]
+    if name:
+        owner, imported = services.certificates.of_key(replicas, name, found, seconds=choice.seconds)
+        key_id = owner.identity.key_id
+    elif len(found) > 1:
+        raise UsageError("which certificate?", f"{file} holds {len(found)} certificates", "name its key with --key KEY")
+    wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id, allow_duplicate=allow_duplicate)
     made = services.move.import_object(replicas, imported, wanted, seconds=choice.seconds)
+    if len(found) > 1:
+        session.out.say(f"note: of the {len(found)} certificates in the file, only that of the key was stored")
     return show_imported(session, choice, CERTIFICATE_IMPORTED, made, imported.says)
 
 
@@ -194,10 +226,6 @@ certificates = Noun(
 )
 
 _FACTS = ("subject", "issuer", "serial", "not_before", "not_after", "authority", "sha256")
-
-
-def _no_passphrase() -> Secret:
-    raise UsageError("cannot import a certificate", "the file holds an encrypted private key", "hsmctl key import")
 
 
 def _list_lines(found: CertificateList, page: Page) -> Iterator[str]:

@@ -1,10 +1,10 @@
-"""`key import|export|wrap|unwrap`: move keys between files and a token."""
+"""`key import|export`: move keys between files and a token."""
 
 from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,37 +12,37 @@ import click
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.secret import Source, SourceKind, read_secret
+from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.cli.secret_prompt import ask
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.file_output import out_option, write_file, write_or_return, written_view
+from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
 from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
-from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, read_all, with_token_options
-from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
+from hsmctl.key.commands.token_options import (
+    KEY_FILE_LIMIT,
+    TokenChoice,
+    break_glass_option,
+    read_all,
+    with_token_options,
+)
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attribute_warnings, parse_attributes, with_secret_defaults
-from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 if TYPE_CHECKING:
     from hsmctl.key.import_export import ImportOptions
 
-_MOST = 65_536
 _FILE = click.Path(dir_okay=False, allow_dash=True)
-WRAPS = {
-    "aes-kwp": "AES_KEY_WRAP_PAD",
-    "aes-kw": "AES_KEY_WRAP",
-    "aes-gcm": "AES_GCM",
-    "rsa-oaep": "RSA_PKCS_OAEP",
-    "rsa-aes": "RSA_AES_KEY_WRAP",
-}
-"""Wrapping mechanisms by `--algorithm`; tokens may use other names for them."""
-_UNWRAPPED = ("aes", "generic", "rsa", "ec")
-_RAW = ("auto", "aes", "generic", "ed25519", "x25519")
+_KINDS = ("auto", "aes", "generic", "ed25519", "x25519", "private", "public", "certificate")
+passphrase_option = click.option(
+    "--passphrase-file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="File with the passphrase of an encrypted file. Default: ask.",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,17 +107,24 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
     "hsmctl key import tls-key.pem --label tls-2027 --for tls",
     "hsmctl key import public.jwk --label partner --id 0a01",
     "hsmctl key import signer.p8 --passphrase-file signer.pass --label signer",
+    "hsmctl key import site.p12 --kind private --label site --for tls",
     "hsmctl key import kek.bin --kind aes --label old-kek --for kek",
 )
 @click.argument("file", type=_FILE)
 @click.option(
-    "--kind", type=click.Choice(_RAW), default="auto", help="Type of the key, needed for raw bytes. Default: auto."
+    "--kind",
+    type=click.Choice(_KINDS),
+    default="auto",
+    help="Type of a key that is plain bytes, or the object to take from a file with several. Default: auto.",
 )
 @click.option(
-    "--passphrase-file",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="File with the passphrase of an encrypted key. Default: ask.",
+    "--encoding",
+    type=click.Choice(["auto", "raw", "hex", "base64", "text"]),
+    default="auto",
+    help="How plain bytes are written; text is the line itself, without its end. Default: auto.",
 )
+@click.option("--kid", metavar="ID", default="", help="Key to take from a JWK set.")
+@passphrase_option
 @with_import_options
 @with_token_options
 def import_key(
@@ -125,20 +132,24 @@ def import_key(
     choice: TokenChoice,
     file: str,
     kind: str,
+    encoding: str,
+    kid: str,
     passphrase_file: Path | None,
     wanted: ImportOptions,
     break_glass: str,
 ) -> int:
     """Import a key or certificate from a file.
 
-    The file can be PEM, DER, PKCS#8, JWK or raw bytes.
+    The file can be PEM, DER, PKCS#8, PKCS#12, JWK, an OpenSSH key, or plain bytes, also as hex or base64.
     """
-    source = Source(SourceKind.FILE, (str(passphrase_file),)) if passphrase_file else Source(SourceKind.PROMPT)
-    passphrase = functools.partial(read_secret, source, lambda: ask(f"passphrase of {file}"))
-    imported = session.hsmctl.keys.formats.parse(read_all(file, _MOST, "key"), kind, passphrase)
-    _warn_about_copies(session, imported)
+    imported = session.hsmctl.keys.formats.parse(
+        read_all(file, KEY_FILE_LIMIT, "key"), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
+    )
+    if imported.purpose and not wanted.purpose and not wanted.attributes:
+        wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
     key = session.hsmctl.keys.move.import_object(choice.single_token(), imported, wanted, seconds=choice.seconds)
+    _warn_about_copies(session, imported)
     return show_imported(session, choice, IMPORTED, key, imported.says, wanted)
 
 
@@ -161,81 +172,10 @@ def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, o
     )
 
 
-_hash_option = click.option(
-    "--hash",
-    "digest",
-    type=click.Choice(["sha256", "sha384", "sha512", "sha1"]),
-    default="sha256",
-    show_default=True,
-    help="Hash for RSA-OAEP.",
-)
-_algorithm_option = click.option(
-    "--algorithm",
-    type=click.Choice(list(WRAPS)),
-    default="aes-kwp",
-    show_default=True,
-    help="Wrapping algorithm; not every token supports aes-gcm and rsa-aes.",
-)
-
-
-@verb(
-    "wrap",
-    "hsmctl key wrap data-2027 --by backup-kek --out data-2027.wrapped",
-    "hsmctl key wrap tls-2027 --by partner --algorithm rsa-aes --out tls.wrapped",
-)
-@click.argument("key")
-@click.option("--by", required=True, metavar="KEY", help="Wrapping key.")
-@_algorithm_option
-@_hash_option
-@click.option(
-    "--out", type=click.Path(dir_okay=False, path_type=Path), required=True, help="Output file; must not exist yet."
-)
-@break_glass_option
-@with_token_options
-def wrap_key(
-    session: Session, choice: TokenChoice, key: str, by: str, algorithm: str, digest: str, out: Path, break_glass: str
-) -> int:
-    """Export a key, wrapped with another key of the same token."""
-    check_change_allowed(session, choice, break_glass)
-    name, wrapping = KeyName.parse(key), KeyName.parse(by)
-    made = session.hsmctl.keys.move.wrap(
-        choice.single_token(name.uri), name, wrapping, _mechanism(algorithm, digest), seconds=choice.seconds
-    )
-    return session.show(WRAPPED, write_file(key, algorithm, out, made, secret=True))
-
-
-@verb("unwrap", "hsmctl key unwrap data-2027.wrapped --by backup-kek --kind aes --label data-2027 --for data")
-@click.argument("file", type=_FILE)
-@click.option("--by", required=True, metavar="KEY", help="Unwrapping key.")
-@click.option("--kind", type=click.Choice(_UNWRAPPED), required=True, help="Type of the wrapped key.")
-@_algorithm_option
-@_hash_option
-@with_import_options
-@with_token_options
-def unwrap_key(
-    session: Session,
-    choice: TokenChoice,
-    file: str,
-    by: str,
-    kind: str,
-    algorithm: str,
-    digest: str,
-    wanted: ImportOptions,
-    break_glass: str,
-) -> int:
-    """Import a wrapped key. It becomes sensitive, and extractable only with --extractable."""
-    check_change_allowed(session, choice, break_glass)
-    data, unwrapping = read_all(file, _MOST, "wrapped key"), KeyName.parse(by)
-    key = session.hsmctl.keys.move.unwrap(
-        choice.single_token(unwrapping.uri),
-        data,
-        unwrapping,
-        _mechanism(algorithm, digest),
-        KeyKind(kind),
-        wanted,
-        seconds=choice.seconds,
-    )
-    return show_imported(session, choice, UNWRAPPED, key, f"{kind} under {algorithm}", wanted)
+def passphrase_of(file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
+    """The function that reads or asks for the passphrase of a file."""
+    source = Source(SourceKind.FILE, (str(passphrase_file),)) if passphrase_file else Source(SourceKind.PROMPT)
+    return functools.partial(read_secret, source, lambda: ask(f"passphrase of {file}"))
 
 
 def show_imported(
@@ -263,15 +203,13 @@ def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str
 
 
 def _warn_about_copies(session: Session, imported: Imported) -> None:
-    """Warn that an imported private key was stored outside the HSM."""
+    """Warn that an imported private key was stored outside the HSM, and of what the token cannot keep."""
+    if imported.warning:
+        session.out.say(f"warning: {imported.warning}")
     if imported.object_class in (ObjectClass.PRIVATE, ObjectClass.SECRET):
         session.out.say(
             f"note: {imported.says}: other copies of the file can still reveal this key, although it is now in an HSM"
         )
-
-
-def _mechanism(algorithm: str, digest: str) -> Mechanism:
-    return Mechanism(name=WRAPS[algorithm], hash=digest if algorithm.startswith("rsa") else "")
 
 
 def _imported_lines(brought: ImportedKey, page: Page) -> list[str]:
@@ -285,7 +223,5 @@ def imported_view(schema: str) -> View[ImportedKey]:
     return View(schema=schema, document=ImportedKey, lines=_imported_lines, names=lambda brought: [brought.key.uri])
 
 
-IMPORTED, UNWRAPPED = imported_view("key.import@1"), imported_view("key.unwrap@1")
-EXPORTED, WRAPPED = written_view("key.export@1"), written_view("key.wrap@1")
-
-verbs = (import_key, export_key, wrap_key, unwrap_key)
+IMPORTED, EXPORTED = imported_view("key.import@1"), written_view("key.export@1")
+verbs = (import_key, export_key)

@@ -7,7 +7,8 @@ from hsmctl.cli.verb import Noun
 _FAMILIES = {
     "hsmctl.key.commands.list": ("list", "find", "show"),
     "hsmctl.key.commands.generate": ("generate",),
-    "hsmctl.key.commands.import_export": ("import", "export", "wrap", "unwrap"),
+    "hsmctl.key.commands.import_export": ("import", "export"),
+    "hsmctl.key.commands.wrap": ("wrap", "unwrap"),
     "hsmctl.key.commands.change": ("copy", "disable", "enable", "set", "rename", "rotate", "delete"),
     "hsmctl.key.commands.sign": ("sign", "verify", "mac"),
     "hsmctl.key.commands.encrypt": ("encrypt", "decrypt"),
@@ -16,6 +17,7 @@ _FAMILIES = {
     "hsmctl.key.commands.inventory": ("inventory",),
     "hsmctl.key.commands.benchmark": ("bench",),
     "hsmctl.key.commands.certificates": ("csr", "selfsign", "cert"),
+    "hsmctl.key.commands.issue": ("issue",),
 }
 
 noun = Noun(

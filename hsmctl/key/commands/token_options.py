@@ -8,7 +8,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -29,6 +29,8 @@ break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
 )
 
+KEY_FILE_LIMIT = 1 << 18
+"""Maximum bytes of a file with keys, certificates, a request or a signature."""
 CHUNK = 1 << 20
 """Bytes read at once."""
 
@@ -42,6 +44,24 @@ class TokenChoice:
     name: str | None
     seconds: float
 
+    def of(self, uri: Uri) -> TokenChoice:
+        """The choice with the token that a URI names, if it names one.
+
+        Raises:
+            UsageError: Another token of the context was already chosen.
+        """
+        if not uri.names_token:
+            return self
+        if self.name is None:
+            return replace(self, name=str(uri))
+        context = self.session.hsmctl.context
+        chosen = token_name(context, self.name)
+        named_by_uri = [entry.name for entry in context.tokens if _matches(uri, entry)]
+        if named_by_uri and chosen not in named_by_uri:
+            why = f"{uri} is on {named_by_uri[0]}, but the command is for {chosen}"
+            raise UsageError("which token?", why, "name keys of one token only")
+        return self
+
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """The replicas to read keys from: the selected HSM or token, or all.
 
@@ -49,9 +69,7 @@ class TokenChoice:
             Conflict: The named token does not exist.
         """
         context = self.session.hsmctl.context
-        wanted = self.name
-        if wanted is None and uri is not None and uri.names_token:
-            wanted = str(uri)
+        wanted = (self.of(uri) if uri else self).name
         if wanted is None:
             return self.session.replicas(self.cluster)
         name = token_name(context, wanted)
@@ -179,6 +197,22 @@ def read_parts(path: str, most: int | None = None) -> Iterator[bytes]:
             yield part
 
 
+def check_new_file(path: Path | None) -> None:
+    """Refuse an output file before a key is used for it.
+
+    Raises:
+        Conflict: The file exists.
+        Denied: Its folder is missing or cannot be written.
+    """
+    if path is None:
+        return
+    if path.exists():
+        raise Conflict(str(path), "the file exists", "choose another name, or move it away")
+    if not os.access(path.parent, os.W_OK):
+        why = "its folder cannot be written" if path.parent.exists() else "its folder does not exist"
+        raise Denied(str(path), why, f"ls -ld {shell_word(path.parent)}")
+
+
 @contextmanager
 def new_file(path: Path, *, secret: bool = False, replaces: bool = False) -> Iterator[BinaryIO]:
     """Write a file that appears, complete, only if the context ends without an error.
@@ -187,8 +221,8 @@ def new_file(path: Path, *, secret: bool = False, replaces: bool = False) -> Ite
         Conflict: The file exists and may not be replaced.
         Denied: The file cannot be written.
     """
-    if path.exists() and not replaces:
-        raise Conflict(str(path), "the file exists", "choose another name, or move it away")
+    if not replaces:
+        check_new_file(path)
     try:
         descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     except OSError as error:

@@ -2,105 +2,161 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
-import codecs
 import re
+import warnings
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from enum import StrEnum
+from typing import NamedTuple
+
+from asn1crypto import parser
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import lookalike
+from hsmctl.base.text_format import counted
+from hsmctl.key.io.pem import PemBlock, binary_of, pem_blocks, text_of
 
-_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?(?:-----END \1-----[^\S\n]*\n?|\Z)", re.DOTALL)
-_PARAMETERS = (b"EC PARAMETERS", b"DSA PARAMETERS", b"DH PARAMETERS")
-_LENGTH = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
-_RSA_PSS = re.compile(
-    rb"\x30" + _LENGTH + rb"(?:\x02\x01[\x00\x01])?\x30" + _LENGTH + rb"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a",
-    re.DOTALL,
+
+class Content(StrEnum):
+    """The kinds of objects in key files."""
+
+    PRIVATE = "private key"
+    PUBLIC = "public key"
+    CERTIFICATE = "certificate"
+    REQUEST = "certificate signing request"
+    REVOCATIONS = "certificate revocation list"
+    PKCS12 = "PKCS#12 keystore"
+    JSON = "JSON document"
+
+
+class FilePart(NamedTuple):
+    """One object of a file."""
+
+    content: str
+    """A `Content`, or the label of a PEM block that hsmctl does not read."""
+    data: bytes
+    """DER, except for JSON, OpenSSH keys, and private keys with PEM headers."""
+
+
+_LABELS = {
+    "CERTIFICATE REQUEST": Content.REQUEST,
+    "CERTIFICATE": Content.CERTIFICATE,
+    "PRIVATE KEY": Content.PRIVATE,
+    "PUBLIC KEY": Content.PUBLIC,
+    "CRL": Content.REVOCATIONS,
+    "PKCS12": Content.PKCS12,
+}
+"""By the end of a PEM label."""
+_INTEGER, _BITS, _OCTETS, _OID, _SEQUENCE = 2, 3, 4, 6, 16
+_SHAPES = {
+    (_SEQUENCE, _BITS): Content.PUBLIC,
+    (_INTEGER, _INTEGER): Content.PUBLIC,
+    (_SEQUENCE, _OCTETS): Content.PRIVATE,
+    (_INTEGER, _SEQUENCE, _OCTETS): Content.PRIVATE,
+    (_INTEGER, _INTEGER, _INTEGER): Content.PRIVATE,
+    (_INTEGER, _OCTETS, 0): Content.PRIVATE,
+    (_INTEGER, _SEQUENCE, _SEQUENCE): Content.PKCS12,
+    (_INTEGER, _SEQUENCE): Content.PKCS12,
+}
+"""By the tags of the first three members of the outer SEQUENCE."""
+_TIMES = {23, 24}
+_SSH_KEY = re.compile(r"(?<!\S)((?:ssh|ecdsa|sk)-\S{1,60})[ \t]+(AAAA\S+)")
+_TO_PKCS12 = "convert it: keytool -importkeystore -srckeystore FILE -destkeystore new.p12"
+_OTHER_FILES = (
+    (b"\xfe\xed\xfe\xed", "a Java keystore (JKS)", _TO_PKCS12),
+    (b"\xce\xce\xce\xce", "a Java keystore (JCEKS)", _TO_PKCS12),
+    (b"\x1e\xf1\xb5\xb0", "a Microsoft PVK key", "convert it: openssl rsa -inform PVK -in FILE -out key.pem"),
+    (b"PK\3\4", "a ZIP archive or an office document", "unpack it, or save it as plain text"),
+    (b"\x1f\x8b\x08", "compressed with gzip", "unpack it: gunzip FILE"),
+    (b"Salted__", "encrypted with openssl enc", "decrypt it: openssl enc -d"),
+    (b"{\\rtf", "rich text (RTF)", "save it as plain text"),
 )
-"""The beginning of a private or public key that may only make PSS signatures, DER."""
-_PKCS7_DATA = bytes.fromhex("06092a864886f70d0107")
-"""The beginning of the object identifiers that a PKCS#12 file starts with, DER."""
-_SPLIT = "split it, for example: openssl pkey -in FILE -out key.pem; openssl x509 -in FILE -out certificate.pem"
+_OTHER_TEXTS = (
+    ("PuTTY-User-Key-File", "a PuTTY key", "convert it: puttygen FILE -O private-openssh -o key.pem"),
+    ("-----BEGIN PGP", "an OpenPGP key or message", "use a key in PEM, DER or JWK"),
+    ("---- BEGIN SSH2", "an SSH2 key (RFC 4716)", "convert it: ssh-keygen -i -f FILE"),
+    ("<RSAKeyValue", "an XML key of .NET", "export it as PKCS#8"),
+    ("-cert-v01@openssh.com ", "an OpenSSH certificate", "use the public key that it certifies"),
+)
 
 
-def single_object(data: bytes, *, certificate: bool = False) -> bytes:
-    """The only object in a file; with `certificate`, the only certificate, whatever else the file holds.
-
-    Raises:
-        UsageError: The file holds several objects, or has a format that hsmctl does not import.
-    """
-    _refuse_other_formats(data)
-    blocks = {}
-    for found in _BLOCK.finditer(data):
-        if found[1] not in _PARAMETERS:
-            blocks[found[0].strip()] = _kind(found[1])
-    if certificate and "certificate" in blocks.values():
-        blocks = {block: kind for block, kind in blocks.items() if kind == "certificate"}
-    if len(blocks) > 1:
-        kinds = list(blocks.values())
-        held = ", ".join(f"{kinds.count(kind)} {kind}{'s' * (kinds.count(kind) > 1)}" for kind in dict.fromkeys(kinds))
-        raise UsageError("cannot import several objects at once", f"the file holds {held}", _SPLIT)
-    only = next(iter(blocks), b"")
-    if _RSA_PSS.match(_der(only) if only else data):
-        why = "tokens cannot keep its restriction to PSS signatures"
-        raise UsageError("cannot import this RSA-PSS key", why, "create a key without it: hsmctl key generate RSA")
-    return only + b"\n" if only else data
-
-
-def readable_text(data: bytes) -> bytes:
-    """The file as UTF-8 without a byte-order mark, if it is text; binary files stay unchanged.
+def file_parts(data: bytes) -> list[FilePart]:
+    """The objects in a file; none if its format is unknown.
 
     Raises:
-        UsageError: The text has another encoding than its byte-order mark says.
+        UsageError: The file is damaged, or has a known format that hsmctl does not read.
     """
-    if data.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"-\0-\0" in data:
-        return decoded(data, "the key file").encode()
-    return data
+    text = text_of(data).strip()
+    _refuse_other_formats(data, text)
+    if text.startswith(("{", "[")) and ('"kty"' in text or "-----BEGIN" not in text):
+        return [FilePart(Content.JSON, text.encode())] if '"' in text or lookalike(text) else []
+    lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
+    ssh = dict.fromkeys(" ".join(found) for line in lines for found in _SSH_KEY.findall(line))
+    parts = [part for block in pem_blocks(data) for part in _pem_parts(block)]
+    return [*parts, *(FilePart(Content.PUBLIC, key.encode()) for key in ssh)] or _der_parts(binary_of(data))
 
 
-def written_secret(data: bytes, lengths: tuple[int, ...]) -> bytes:
-    """A secret key, decoded if the file holds it as hexadecimal or base64 text instead of raw bytes."""
-    text = b"".join(data.split())
-    if re.fullmatch(rb"(?:0x)?[0-9a-fA-F]+", text):
-        digits = text.removeprefix(b"0x")
-        if len(digits) // 2 in lengths and len(digits) % 2 == 0:
-            return binascii.unhexlify(digits)
-    if len(data) not in lengths and re.fullmatch(rb"[A-Za-z0-9+/]+={0,2}", text) and len(text) % 4 == 0:
-        raw = base64.b64decode(text)
-        return raw if len(raw) in lengths else data
-    return data
+def wrong_content(what: str, parts: Sequence[FilePart], hint: str) -> UsageError:
+    """The error for a file that holds something else than a command needs."""
+    held = ", ".join(counted(count, kind) for kind, count in Counter(part.content for part in parts).items())
+    return UsageError(what, f"the file holds {held}" if parts else "the file is not PEM or complete DER", hint)
 
 
-def _kind(label: bytes) -> str:
-    for kind in ("private key", "public key", "certificate request", "certificate"):
-        if kind.upper().encode() in label:
-            return kind
-    return label.decode().lower()
+def _refuse_other_formats(data: bytes, text: str) -> None:
+    """Name the formats that are not read, with the command that converts them."""
+    found = [(name, fix) for start, name, fix in _OTHER_FILES if data.startswith(start)]
+    found += [(name, fix) for words, name, fix in _OTHER_TEXTS if words in text]
+    if not data:
+        found.append(("empty", "check the command that wrote it"))
+    if "BEGIN " in text and "-----BEGIN " not in text and (odd := lookalike(text)):
+        found.append((f"PEM that a word processor has changed ({odd})", "copy it again as plain text"))
+    if found:
+        raise UsageError("cannot read the file", f"it is {found[0][0]}", found[0][1])
 
 
-def _refuse_other_formats(data: bytes) -> None:
-    """Name the formats that are not imported, with the command that converts them."""
-    if data[:1] == b"\x30" and b"\x02\x01\x03" in data[:8] and _PKCS7_DATA in data[:40]:
-        found, fix = "a PKCS#12 file", "openssl pkcs12 -in FILE -nocerts -out key.pem, then import key.pem"
-    elif data.startswith(b"\xfe\xed\xfe\xed"):
-        found, fix = "a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore new.p12, then openssl"
-    elif data.startswith(b"PuTTY-User-Key-File"):
-        found, fix = "a PuTTY key", "puttygen FILE -O private-openssh -o key.pem, then import key.pem"
-    elif b"-----BEGIN PGP" in data:
-        found, fix = "an OpenPGP key", "tokens do not store it"
-    elif b"-----BEGIN PKCS7" in data:
-        found, fix = "a PKCS#7 file", "openssl pkcs7 -in FILE -print_certs -out certificates.pem"
-    elif b"CERTIFICATE REQUEST-----" in data:
-        found, fix = "a certificate signing request", "import the certificate that the CA issues for it"
-    else:
-        return
-    raise UsageError("cannot import this file", f"it is {found}", fix)
+def _pem_parts(block: PemBlock) -> list[FilePart]:
+    if block.label == "EC PARAMETERS":  # `openssl ecparam` writes them before the key, which has them too
+        return []
+    if block.headers or block.label.startswith("OPENSSH"):
+        return [FilePart(Content.PRIVATE, block.pem)]
+    by_label = (content for end, content in _LABELS.items() if block.label.endswith(end))
+    # The content counts more than the label: Windows' certutil calls everything a certificate.
+    return _der_parts(block.der) or [FilePart(next(by_label, f"{block.label} block"), block.der)]
 
 
-def _der(block: bytes) -> bytes:
-    """The content of a PEM block, as far as it can be decoded."""
-    lines = [line for line in block.splitlines()[1:-1] if b":" not in line]
+def _der_parts(data: bytes) -> list[FilePart]:
+    """The objects in DER, of which a file can have several in a row."""
+    parts = []
     try:
-        return base64.b64decode(b"".join(lines))
-    except binascii.Error:
-        return b""
+        while data[:1] == b"\x30":
+            size = parser.peek(data)
+            parts += _der_object(data[:size])
+            data = data[size:]
+    except (ValueError, UnsupportedAlgorithm):
+        return []
+    return parts
+
+
+def _der_object(der: bytes) -> list[FilePart]:
+    members = list(_members(der))
+    shape = tuple(tag for tag, _ in members[:3])
+    if shape == (_OID, 0):
+        with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
+            certificates = pkcs7.load_der_pkcs7_certificates(der)
+        return [FilePart(Content.CERTIFICATE, each.public_bytes(Encoding.DER)) for each in certificates]
+    if shape == (_SEQUENCE, _SEQUENCE, _BITS):
+        signed = [tag for tag, _ in _members(members[0][1])]
+        content = Content.REQUEST if len(signed) <= 4 else Content.CERTIFICATE
+        return [FilePart(content if _TIMES.isdisjoint(signed) else Content.REVOCATIONS, der)]
+    return [FilePart(_SHAPES[shape], der)] if shape in _SHAPES else []
+
+
+def _members(der: bytes) -> Iterator[tuple[int, bytes]]:
+    """The tag and the encoding of each member of a SEQUENCE."""
+    rest = parser.parse(der)[4]
+    while rest:
+        size = parser.peek(rest)
+        yield rest[0] & 0x1F, rest[:size]
+        rest = rest[size:]

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import base64
-import binascii
+import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
@@ -12,9 +13,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import UsageError
-from hsmctl.key.io.key_parsing import AES_BYTES, import_private, import_public, parse_secret
+from hsmctl.base.text_file import lookalike
+from hsmctl.key.io.key_parsing import import_private, import_public, parse_secret
+from hsmctl.key.io.pem import from_base64
 from hsmctl.key.io.public_keys import EC_CURVES, EC_NAMES, PublicKey, number_bytes
 from hsmctl.token.rules.key_data import Imported
+from hsmctl.token.rules.key_purpose import Purpose
 
 _Pair = (
     tuple[type[ed25519.Ed25519PrivateKey], type[ed25519.Ed25519PublicKey]]
@@ -27,38 +31,74 @@ _PAIRS: Mapping[str, _Pair] = {
 _JWK_CURVES = ("P-256", "P-384", "P-521", "secp256k1")
 
 
-def parse_jwk(data: bytes) -> Imported:
-    """The key in a JSON Web Key.
+def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
+    """A JSON Web Key, or the one of a set that has this `kid`. `kind` can give the type of a secret key.
 
     Raises:
-        UsageError: The data is not a JWK, or tokens do not support this type.
+        UsageError: The data is not one JWK, or tokens do not support its type.
     """
+    what, hint = "cannot read the JSON Web Key", "check it against RFC 7517"
     try:
-        raw = json_document(data)
-        if isinstance(raw.get("keys"), list):
-            if len(raw["keys"]) != 1:
-                why = f"the file is a JWK set with {len(raw['keys'])} keys"
-                raise UsageError("cannot import several objects at once", why, "save each key in its own file")
-            (raw,) = raw["keys"]
-        kind = raw["kty"]
-        if kind == "oct":
-            secret = _base64(raw["k"])
-            aes = str(raw.get("alg", "")).startswith("A") and len(secret) in AES_BYTES
-            return parse_secret(secret, "aes" if aes else "generic")
-        if kind == "RSA":
-            return _rsa_jwk(raw)
-        if kind == "EC":
-            return _ec_jwk(raw)
-        if kind == "OKP" and raw["crv"] in _PAIRS:
-            private, public = _PAIRS[raw["crv"]]
-            if "d" in raw:
-                return import_private(private.from_private_bytes(_base64(raw["d"])))
-            return import_public(public.from_public_bytes(_base64(raw["x"])))
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise UsageError("cannot read the JSON Web Key", repr(error), "check it against RFC 7517") from error
-    raise UsageError(
-        "unsupported JSON Web Key", f"its type is {kind}", "use oct, RSA, EC, or OKP with Ed25519 or X25519"
-    )
+        raw = _chosen(json_document(data), kid)
+        lost = "tokens cannot keep the key's restriction to PSS" if str(raw.get("alg")).startswith("PS") else ""
+        return replace(_key(raw, kind), purpose=_purpose(raw), warning=lost)
+    except KeyError as error:
+        raise UsageError(what, f"it has no member {error}", hint) from error
+    except (TypeError, AttributeError) as error:
+        raise UsageError(what, "a member has the wrong type", hint) from error
+    except (ValueError, ArithmeticError) as error:
+        odd = lookalike(data.decode())
+        raise UsageError(what, f"{error}; it contains {odd}" if odd else str(error), hint) from error
+
+
+def _chosen(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSON
+    keys = document if isinstance(document, list) else document.get("keys", [document])
+    chosen: list[Mapping[str, Any]] = [key for key in keys if not kid or key.get("kid") == kid]
+    if len(chosen) != 1:
+        named = ", ".join(str(key["kid"]) for key in keys if "kid" in key)
+        why = f"the file is a JWK set with {len(chosen)} keys" + (f" whose kid is {kid}" if kid else "")
+        raise UsageError(
+            "which key?", why, f"choose one with --kid: {named}" if named else "save each key in its own file"
+        )
+    return chosen[0]
+
+
+def _key(raw: Mapping[str, Any], kind: str) -> Imported:
+    key_type = raw["kty"]
+    if key_type == "oct":
+        usual = "aes" if re.fullmatch(r"A\d+(GCM|KW|GCMKW|CBC|CTR)", str(raw.get("alg"))) else "generic"
+        return parse_secret(_base64(raw["k"]), kind if kind in ("aes", "generic") else usual)
+    if key_type == "RSA":
+        return _rsa_jwk(raw)
+    if key_type == "EC" and raw["crv"] in EC_CURVES:
+        return _ec_jwk(raw)
+    if key_type == "OKP" and raw["crv"] in _PAIRS:
+        return _okp_jwk(raw)
+    why = f"its type is {key_type} {raw.get('crv', '')}".strip()
+    raise UsageError("unsupported JSON Web Key", why, "use oct, RSA, EC, or OKP with Ed25519 or X25519")
+
+
+def _purpose(raw: Mapping[str, Any]) -> Purpose | None:
+    """What `use`, `key_ops` or `alg` say that the key is for, where that is not the default of its type."""
+    operations, algorithm = set(raw.get("key_ops") or ()), str(raw.get("alg"))
+    encrypts = raw.get("use") == "enc" or algorithm.startswith(("RSA", "ECDH")) or operations - {"sign", "verify"}
+    if raw["kty"] == "oct":
+        return Purpose.KEK if re.fullmatch(r"A\d+(GCM)?KW", algorithm) else None
+    if not encrypts or raw["kty"] == "OKP":
+        return None
+    if raw["kty"] == "EC":
+        return Purpose.AGREE
+    return Purpose.KEK if operations and operations <= {"wrapKey", "unwrapKey"} else Purpose.DATA
+
+
+def _okp_jwk(raw: Mapping[str, Any]) -> Imported:
+    private, public = _PAIRS[raw["crv"]]
+    if "d" not in raw:
+        return import_public(public.from_public_bytes(_base64(raw["x"])))
+    key = private.from_private_bytes(_base64(raw["d"]))
+    if "x" in raw and key.public_key().public_bytes_raw() != _base64(raw["x"]):
+        raise ValueError("x is not the public key of d")
+    return import_private(key)
 
 
 def write_jwk(public: PublicKey) -> dict[str, str]:
@@ -105,10 +145,10 @@ def _ec_jwk(raw: Mapping[str, Any]) -> Imported:
 
 
 def _base64(text: str) -> bytes:
-    try:
-        return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
-    except binascii.Error as error:
-        raise ValueError("not base64url") from error
+    found = from_base64(text)
+    if not found:
+        raise ValueError("a value is not base64url")
+    return found
 
 
 def _integer(text: str) -> int:

@@ -18,45 +18,70 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.key.io.file_formats import readable_text, single_object, written_secret
+from hsmctl.key.io.certificates import certified_key
+from hsmctl.key.io.file_formats import Content, FilePart, file_parts, wrong_content
 from hsmctl.key.io.jwk import parse_jwk, write_jwk
 from hsmctl.key.io.key_parsing import (
     AES_BYTES,
+    CURVE25519_BYTES,
+    import_public,
     parse_certificate,
     parse_private,
-    parse_public,
     parse_raw_private,
     parse_secret,
 )
+from hsmctl.key.io.private_keys import open_pkcs12
 from hsmctl.key.io.public_keys import EC_NAMES, PublicKey, load_public_key, public_key
+from hsmctl.key.io.secret_files import secret_bytes
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Peer
+
+_LENGTHS = {"aes": AES_BYTES, "generic": (), "ed25519": (CURVE25519_BYTES,), "x25519": (CURVE25519_BYTES,)}
+"""The kinds of keys that can be plain bytes, and their lengths."""
+_CONTENTS = {"private": Content.PRIVATE, "public": Content.PUBLIC, "certificate": Content.CERTIFICATE}
+"""The kinds that choose one object of a file."""
+_ONE_BY_ONE = "import the key with --kind private, and its certificate with: hsmctl key cert import FILE --key KEY"
 
 
 class CryptographyFormats:
     """Reads and writes keys in file formats."""
 
-    def parse(self, data: bytes, kind: str, passphrase: Callable[[], Secret]) -> Imported:
-        """The key or certificate in a file.
+    def parse(
+        self, data: bytes, kind: str, passphrase: Callable[[], Secret], *, encoding: str = "auto", kid: str = ""
+    ) -> Imported:
+        """The one key or certificate in a file, or the one of this kind.
 
         Raises:
-            UsageError: The format is not supported, or the passphrase is wrong.
+            UsageError: The file holds something else or several objects, or the passphrase is wrong.
         """
-        if kind in ("aes", "generic"):
-            return parse_secret(written_secret(data, AES_BYTES) if kind == "aes" else data, kind)
-        if kind in ("ed25519", "x25519"):
-            return parse_raw_private(data, kind)
-        data = readable_text(data)
-        if data.lstrip()[:1] == b"{":
-            return parse_jwk(data)
-        data = single_object(data, certificate=kind == "certificate")
-        for read in (parse_certificate, parse_public, lambda raw: parse_private(raw, passphrase)):
-            found = read(data)
-            if found is not None:
-                return found
-        raise UsageError(
-            "cannot read the key", "it is not PEM, DER, PKCS#8 or JWK", "for raw bytes, give the type with --kind"
-        )
+        if encoding != "auto" and kind not in _LENGTHS:
+            raise UsageError("--encoding", "it is only for keys that are plain bytes", "give their type with --kind")
+        parts = file_parts(data) if encoding == "auto" else []
+        if parts and parts[0].content is Content.JSON:
+            return _of_kind(parse_jwk(parts[0].data, kid, kind), kind)
+        if kid:
+            raise UsageError("--kid", "the file is not a JWK set", "leave it out")
+        if kind in _LENGTHS and not parts:
+            value = secret_bytes(data, encoding, _LENGTHS[kind])
+            return parse_secret(value, kind) if kind in ("aes", "generic") else parse_raw_private(value, kind)
+        part = _only_part(_opened(parts, passphrase) if kind in _CONTENTS else parts, kind)
+        if part.content is Content.CERTIFICATE:
+            return _of_kind(parse_certificate(part.data), kind)
+        if part.content is Content.PUBLIC:
+            return _of_kind(import_public(load_public_key(part.data)), kind)
+        return _of_kind(parse_private(part.data, passphrase), kind)
+
+    def certificates(self, data: bytes, passphrase: Callable[[], Secret] | None = None) -> list[Imported]:
+        """The certificates in a file, whatever else it holds.
+
+        Raises:
+            UsageError: There is none, or one is damaged.
+        """
+        parts = _opened(file_parts(data), passphrase) if passphrase else file_parts(data)
+        found = [parse_certificate(part.data) for part in parts if part.content is Content.CERTIFICATE]
+        if not found:
+            raise wrong_content("cannot read a certificate", parts, "give a certificate; for keys: hsmctl key import")
+        return found
 
     def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
         """A token's public key or certificate in a file format.
@@ -66,13 +91,11 @@ class CryptographyFormats:
         """
         if key.identity.object_class is ObjectClass.CERTIFICATE:
             return _encoded_certificate(values["value"], encoding)
-        public = public_key(key, values)
-        if encoding == "jwk":
-            return json.dumps(write_jwk(public)).encode() + b"\n"
-        if encoding == "ssh":
-            return _ssh(public)
-        form = Encoding.PEM if encoding == "pem" else Encoding.DER
-        return public.public_bytes(form, PublicFormat.SubjectPublicKeyInfo)
+        return _encoded_key(public_key(key, values), encoding)
+
+    def encoded(self, public: bytes, encoding: str) -> bytes:
+        """Convert a public key from DER to a file format."""
+        return _encoded_key(load_public_key(public), encoding)
 
     def raw_signature(self, der: bytes, size: int = 0) -> bytes:
         """Convert an ECDSA signature from ASN.1 to r and s, one after the other.
@@ -100,7 +123,7 @@ class CryptographyFormats:
         Raises:
             UsageError: The file holds no public key for ECDH.
         """
-        public = load_public_key(data)
+        public = _peer_key(file_parts(data))
         if isinstance(public, x25519.X25519PublicKey):
             return Peer(public.public_bytes(Encoding.Raw, PublicFormat.Raw), 32, "X25519")
         if not isinstance(public, ec.EllipticCurvePublicKey):
@@ -117,6 +140,62 @@ class CryptographyFormats:
         between = os.urandom(32)
         oaep = padding.OAEP(padding.MGF1(digest), digest, None)
         return public.encrypt(between, oaep), keywrap.aes_key_wrap_with_padding(between, data)
+
+
+def _opened(parts: list[FilePart], passphrase: Callable[[], Secret]) -> list[FilePart]:
+    """The parts, with the content of a keystore in its place."""
+    inside = (open_pkcs12(part.data, passphrase) if part.content is Content.PKCS12 else [part] for part in parts)
+    return [part for each in inside for part in each]
+
+
+def _only_part(parts: list[FilePart], kind: str) -> FilePart:
+    if not parts:
+        why = "it is not PEM, complete DER, PKCS#12, JWK or an OpenSSH key"
+        raise UsageError("cannot read the key", why, "for raw bytes, hex or base64, give the type with --kind")
+    chosen = [part for part in parts if part.content is _CONTENTS.get(kind, part.content)]
+    if len(chosen) == 1 and chosen[0].content in _CONTENTS.values():
+        return chosen[0]
+    raise wrong_content(
+        "cannot import one key or certificate", parts, _way_to_import([part.content for part in chosen])
+    )
+
+
+def _way_to_import(contents: list[str]) -> str:
+    if Content.PKCS12 in contents or contents.count(Content.PRIVATE) == 1:
+        return _ONE_BY_ONE
+    if Content.REQUEST in contents:
+        return "import the certificate that a CA issues for it: hsmctl key issue"
+    if Content.CERTIFICATE in contents and Content.PRIVATE not in contents:
+        return "store the certificate of one key: hsmctl key cert import FILE --key KEY"
+    return "save each key in its own file" if len(contents) > 1 else "check the file and --kind"
+
+
+def _of_kind(found: Imported, kind: str) -> Imported:
+    """The object, if it is what `--kind` says."""
+    algorithm = "" if found.object_class is ObjectClass.CERTIFICATE else found.says.lower()
+    if kind != "auto" and not found.object_class.startswith(kind) and not algorithm.startswith(kind):
+        raise UsageError(f"--kind {kind}", f"the file holds a {found.object_class}, {found.says}", "leave it out")
+    return found
+
+
+def _peer_key(parts: list[FilePart]) -> PublicKey:
+    """The public key of a file that holds one public key, certificate or JWK."""
+    match parts:
+        case [FilePart(Content.PUBLIC, data)]:
+            return load_public_key(data)
+        case [FilePart(Content.CERTIFICATE, data)]:
+            return load_public_key(certified_key(data))
+        case [FilePart(Content.JSON, data)] if (found := parse_jwk(data)).object_class is ObjectClass.PUBLIC:
+            return load_public_key(found.public_key)
+    raise wrong_content("cannot read the other party's public key", parts, "--peer their-public.pem")
+
+
+def _encoded_key(public: PublicKey, encoding: str) -> bytes:
+    if encoding == "jwk":
+        return json.dumps(write_jwk(public)).encode() + b"\n"
+    if encoding == "ssh":
+        return _ssh(public)
+    return public.public_bytes(Encoding.PEM if encoding == "pem" else Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _ssh(public: PublicKey) -> bytes:

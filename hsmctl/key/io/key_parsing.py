@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.key.io.public_keys import PublicKey, Values, load_public_key, number_bytes, public_values
+from hsmctl.key.io.certificates import certified_key
+from hsmctl.key.io.private_keys import load_private_key
+from hsmctl.key.io.public_keys import PublicKey, Values, number_bytes, public_values
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_data import Imported
 
@@ -21,7 +22,7 @@ _GENERIC, _AES = 0x10, 0x1F
 AES_BYTES = (16, 24, 32)
 """Valid lengths of AES keys."""
 _GENERIC_MOST = 800
-_CURVE25519_BYTES = 32
+CURVE25519_BYTES = 32
 
 
 def parse_secret(data: bytes, kind: str) -> Imported:
@@ -53,26 +54,29 @@ def parse_raw_private(data: bytes, kind: str) -> Imported:
     Raises:
         UsageError: The length is not 32 bytes.
     """
-    if len(data) != _CURVE25519_BYTES:
+    if len(data) != CURVE25519_BYTES:
         raise UsageError(
             f"invalid {kind} key of {len(data)} bytes",
-            f"a raw key has {_CURVE25519_BYTES} bytes",
-            "for PEM: --kind auto",
+            f"a raw key has {CURVE25519_BYTES} bytes",
+            "check the file",
         )
     load = x25519.X25519PrivateKey if kind == "x25519" else ed25519.Ed25519PrivateKey
     return import_private(load.from_private_bytes(data))
 
 
-def parse_certificate(data: bytes) -> Imported | None:
-    """The certificate in a file, or None."""
-    load = x509.load_pem_x509_certificate if b"-----BEGIN CERTIFICATE" in data else x509.load_der_x509_certificate
+def parse_certificate(der: bytes) -> Imported:
+    """Convert a certificate to a token's attributes.
+
+    Raises:
+        UsageError: It is damaged.
+    """
     try:
-        return _import_certificate(load(data))
-    except (ValueError, TypeError, KeyError, x509.InvalidVersion):  # names are parsed only when they are asked for
-        return None
+        return _certificate(x509.load_der_x509_certificate(der))
+    except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
+        raise UsageError("cannot read the certificate", "it is damaged", "check it: openssl x509 -in FILE") from error
 
 
-def _import_certificate(read: x509.Certificate) -> Imported:
+def _certificate(read: x509.Certificate) -> Imported:
     template: Values = {
         "class": 1,
         "certificate_type": 0,
@@ -81,38 +85,21 @@ def _import_certificate(read: x509.Certificate) -> Imported:
         "issuer": read.issuer.public_bytes(),
         "serial_number": _der_integer(read.serial_number),
     }
-    return Imported(object_class=ObjectClass.CERTIFICATE, says=read.subject.rfc4514_string(), template=template)
+    return Imported(
+        object_class=ObjectClass.CERTIFICATE,
+        says=read.subject.rfc4514_string(),
+        template=template,
+        public_key=certified_key(read.public_bytes(Encoding.DER)),
+    )
 
 
-def parse_public(data: bytes) -> Imported | None:
-    """The public key in a file; None if there is none that tokens support."""
-    try:
-        public = load_public_key(data)
-    except UsageError:
-        return None
-    return import_public(public)
-
-
-def parse_private(data: bytes, passphrase: Callable[[], Secret]) -> Imported | None:
-    """The private key in a file, or None.
+def parse_private(data: bytes, passphrase: Callable[[], Secret]) -> Imported:
+    """The private key in a `FilePart`.
 
     Raises:
         UsageError: The file is damaged, the passphrase is wrong, or tokens do not support the key.
     """
-    pem = b"-----BEGIN" in data
-    load = serialization.load_pem_private_key if pem else serialization.load_der_private_key
-    if b"BEGIN OPENSSH PRIVATE KEY" in data:
-        load = serialization.load_ssh_private_key
-    try:
-        try:
-            loaded = load(data, None)
-        except TypeError:  # it is encrypted
-            loaded = load(data, passphrase().reveal().encode())
-    except (ValueError, UnsupportedAlgorithm) as error:
-        if b"PRIVATE KEY" in data:
-            why = "the file is damaged, the passphrase is wrong, or it only refers to a key in CloudHSM (reference PEM)"
-            raise UsageError("cannot read the private key", why, "openssl pkey -noout -check -in FILE") from error
-        return None
+    loaded = load_private_key(data, passphrase)
     if not isinstance(loaded, PrivateKey):
         raise UsageError(
             "unsupported private key", f"its type is {type(loaded).__name__}", "use RSA, EC, Ed25519 or X25519"
@@ -127,7 +114,9 @@ def import_public(public: PublicKey) -> Imported:
         UsageError: Tokens do not support its curve.
     """
     values, says = public_values(public)
-    return Imported(object_class=ObjectClass.PUBLIC, says=says, template={"class": 2, **values})
+    return Imported(
+        object_class=ObjectClass.PUBLIC, says=says, template={"class": 2, **values}, public_key=_der(public)
+    )
 
 
 def import_private(private: PrivateKey) -> Imported:
@@ -160,8 +149,13 @@ def import_private(private: PrivateKey) -> Imported:
         says=says,
         template={"class": 3, **values},
         wrapped_form=pkcs8,
+        public_key=_der(private.public_key()),
         public=None if isinstance(private, rsa.RSAPrivateKey) else import_public(private.public_key()),
     )
+
+
+def _der(public: PublicKey) -> bytes:
+    return public.public_bytes(Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
 def _der_integer(value: int) -> bytes:

@@ -30,6 +30,8 @@ EC_NAMES = {curve.name: name for name, curve in EC_CURVES.items()}
 """The usual curve names, by the names that `cryptography` uses."""
 _PARAMS = {name: bytes.fromhex(der) for der, name in CURVES.items()}
 _EDWARDS_BYTES = 32
+RSA_PSS_OID = bytes.fromhex("06092a864886f70d01010a")
+"""The object identifier of keys that may only make PSS signatures."""
 
 
 def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
@@ -42,13 +44,14 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
         if "modulus" in values:
             numbers = int.from_bytes(values["public_exponent"]), int.from_bytes(values["modulus"])
             return rsa.RSAPublicNumbers(*numbers).public_key()
-        if key.key_type in ("EDWARDS", "MONTGOMERY"):
+        if key.curve in ("Ed25519", "X25519"):
             # Tokens store X25519 keys as Montgomery (PKCS#11 3.0) or Edwards keys (SoftHSM): the curve decides.
             kind = x25519.X25519PublicKey if key.curve == "X25519" else ed25519.Ed25519PublicKey
             return kind.from_public_bytes(values["ec_point"][-_EDWARDS_BYTES:])
         curve = EC_CURVES[CURVES[values["ec_params"].hex()]]
-        size = 1 + 2 * ((curve.key_size + 7) // 8)
-        return ec.EllipticCurvePublicKey.from_encoded_point(curve, values["ec_point"][-size:])
+        size, point = (curve.key_size + 7) // 8, values["ec_point"]
+        length = 1 + (2 * size if len(point) > 2 * size else size)  # a short point is compressed
+        return ec.EllipticCurvePublicKey.from_encoded_point(curve, point[-length:])
     except (KeyError, ValueError, UnsupportedAlgorithm) as error:
         why = f"the {key.identity.object_class} does not show all of its public values"
         raise UsageError(
@@ -57,26 +60,37 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
 
 
 def load_public_key(data: bytes) -> PublicKey:
-    """Read a public key file: PEM, DER or SSH format.
+    """Read a public key, DER or in SSH format.
 
     Raises:
         UsageError: The file holds no public key, or tokens do not support its type.
     """
-    pem = b"-----BEGIN" in data
+    refuse_pss_only(data)
     try:
-        if data.startswith((b"ssh-", b"ecdsa-")):
-            loaded: object = serialization.load_ssh_public_key(data)
-        else:
-            loaded = (serialization.load_pem_public_key if pem else serialization.load_der_public_key)(data)
-    except (ValueError, UnsupportedAlgorithm) as error:
-        raise UsageError(
-            "cannot read the public key", "it is not PEM or DER", "check it: openssl pkey -pubin -in FILE"
-        ) from error
+        is_ssh = data.startswith((b"ssh-", b"ecdsa-", b"sk-"))
+        loaded = serialization.load_ssh_public_key(data) if is_ssh else serialization.load_der_public_key(data)
+    except UnsupportedAlgorithm as error:
+        raise UsageError("unsupported public key", str(error), "use RSA, EC, Ed25519 or X25519") from error
+    except (ValueError, NotImplementedError) as error:
+        why = "it is damaged, or its point is not on its curve"
+        raise UsageError("cannot read the public key", why, "check it: openssl pkey -pubin -in FILE") from error
     if not isinstance(loaded, PublicKey):
         raise UsageError(
             "unsupported public key", f"its type is {type(loaded).__name__}", "use RSA, EC, Ed25519 or X25519"
         )
     return loaded
+
+
+def refuse_pss_only(der: bytes) -> None:
+    """Raise UsageError if a public or private key names RSA-PSS as its algorithm."""
+    if RSA_PSS_OID in der[:24]:
+        raise pss_only_error()
+
+
+def pss_only_error() -> UsageError:
+    """The error for a key that may only make PSS signatures."""
+    why = "tokens cannot keep its restriction to PSS signatures"
+    return UsageError("cannot import this RSA-PSS key", why, "create a key without it: hsmctl key generate RSA")
 
 
 def public_values(public: PublicKey) -> tuple[Values, str]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key_purpose import Purpose
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,6 +23,12 @@ class Imported:
     """The form for wrapping, if the token accepts no unencrypted key: PKCS#8, or the secret itself."""
     public: Imported | None = None
     """The public key, if the private one does not show it on a token."""
+    public_key: bytes = b""
+    """The public key of a key pair or certificate, DER."""
+    purpose: Purpose | None = None
+    """What the file says that the key is for."""
+    warning: str = ""
+    """What the file says and a token cannot keep."""
 
 
 class Peer(NamedTuple):

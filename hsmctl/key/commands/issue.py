@@ -1,0 +1,135 @@
+"""`key issue`: the certificate for a request, signed by a CA key on a token."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from hsmctl.base.marks import Mark
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import details
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.key.commands.file_output import out_option, write_or_return
+from hsmctl.key.commands.token_options import KEY_FILE_LIMIT, TokenChoice, check_new_file, read_all, with_token_options
+from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
+from hsmctl.token.rules.key import text
+from hsmctl.token.rules.key_data import CertificateFacts
+from hsmctl.token.rules.key_name import KeyName
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateWritten:
+    """An issued certificate."""
+
+    key: str
+    """The CA's key, as it was typed."""
+    profile: CertificateProfile
+    certificate: CertificateFacts
+    names: tuple[str, ...]
+    """The subject's alternative names."""
+    written_to: str
+    """The file; empty if the certificate is in `text`."""
+    text: str | None
+
+
+@verb(
+    "issue",
+    "hsmctl key issue root-2027 tls.csr --ca-cert root.pem --days 90 --out tls.pem",
+    "hsmctl key issue root-2027 issuing.csr --for ca --out issuing.pem",
+    "hsmctl key issue issuing-2027 tls.csr --host www.example.com --chain --out fullchain.pem",
+)
+@click.argument("key")
+@click.argument("csr", type=click.Path(dir_okay=False, allow_dash=True))
+@click.option(
+    "--for",
+    "purpose",
+    type=click.Choice([each.value for each in CertificateProfile]),
+    default="server",
+    show_default=True,
+    help="Certificate profile: TLS server, TLS client, or certificate authority (CA).",
+)
+@click.option(
+    "--ca-cert",
+    type=click.Path(dir_okay=False),
+    help="Certificate or chain of the CA. Default: its certificate on the token.",
+)
+@click.option("--days", type=click.IntRange(1, 36_500), help="Days until it expires. Default: 365, for a CA 1825.")
+@click.option("--subject", metavar="NAME", default="", help="Subject name. Default: that of the request.")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    metavar="NAME",
+    help="DNS name or IP address. Can be repeated. Default: those of the request.",
+)
+@click.option(
+    "--path-length", type=click.IntRange(0, 255), default=0, help="Levels of CAs allowed below a new CA. Default: 0."
+)
+@click.option(
+    "--hash",
+    "digest",
+    type=click.Choice(["sha256", "sha384", "sha512"]),
+    help="Hash for the signature. Default: depends on the CA's key.",
+)
+@click.option("--chain", is_flag=True, help="Append the CA's certificates, except the root.")
+@out_option
+@with_token_options
+def issue_certificate(
+    session: Session,
+    choice: TokenChoice,
+    key: str,
+    csr: str,
+    purpose: str,
+    ca_cert: str | None,
+    days: int | None,
+    subject: str,
+    hosts: tuple[str, ...],
+    path_length: int,
+    digest: str | None,
+    out: Path | None,
+    *,
+    chain: bool,
+) -> int:
+    """Issue the certificate for a signing request (CSR) with a CA key on a token.
+
+    Only the public key, the subject and the alternative names are taken from the request; --for decides what the
+    certificate permits. It never expires after its CA, and it is recorded in the journal.
+    """
+    name, profile = KeyName.parse(key), CertificateProfile(purpose)
+    order = CertificateOrder(
+        profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
+    )
+    check_new_file(out)
+    request = read_all(csr, KEY_FILE_LIMIT, "request")
+    ca_file = read_all(ca_cert, KEY_FILE_LIMIT, "certificate") if ca_cert else None
+    issued = session.hsmctl.keys.issuer.issue(
+        choice.single_token(name.uri), name, request, order, ca_file=ca_file, seconds=choice.seconds
+    )
+    done = write_or_return(key, "certificate", out, issued.chain if chain else issued.pem)
+    shown = CertificateWritten(
+        key=key,
+        profile=profile,
+        certificate=issued.facts,
+        names=issued.names,
+        written_to=done.written_to,
+        text=done.text,
+    )
+    return session.show(ISSUED, shown, warnings=issued.warnings)
+
+
+def _lines(done: CertificateWritten, _: Page) -> list[str]:
+    if done.text is not None:
+        return done.text.splitlines()
+    facts = done.certificate
+    fields = {"subject": facts.subject, "names": ", ".join(done.names), "issuer": facts.issuer, "serial": facts.serial}
+    title = f"{Mark.REPORTED.glyph} {done.written_to}: {done.profile} certificate, valid until {facts.not_after[:10]}"
+    return [title, *details([(name, text(value.encode())) for name, value in fields.items() if value])]
+
+
+ISSUED: View[CertificateWritten] = View(
+    schema="key.issue@1", document=CertificateWritten, lines=_lines, names=lambda done: [done.certificate.serial]
+)
+verbs = (issue_certificate,)

@@ -1,0 +1,178 @@
+"""Issues the certificate for a request (RFC 5280). Everything is checked before the CA's key is used."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.key.io.certificate_fields import (
+    alternative_names,
+    extension,
+    is_authority,
+    key_usage,
+    new_certificate,
+    parse_subject,
+)
+from hsmctl.key.io.certificates import certificate_facts, certified_key
+from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
+from hsmctl.key.io.public_keys import RSA_PSS_OID
+from hsmctl.key.io.token_keys import key_on_token, signature_hash
+from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile, IssuedCertificate
+from hsmctl.token.ports import Sign
+
+_PURPOSES = {
+    CertificateProfile.SERVER: ExtendedKeyUsageOID.SERVER_AUTH,
+    CertificateProfile.CLIENT: ExtendedKeyUsageOID.CLIENT_AUTH,
+}
+_LEAST_RSA_BITS = 2048
+
+
+class CheckedRequest:
+    """A valid certificate signing request, with the names that its certificate gets."""
+
+    def __init__(self, data: bytes, order: CertificateOrder) -> None:
+        """Read a request, PEM or DER.
+
+        Raises:
+            UsageError: The file is not one request, or names are missing or invalid.
+            Conflict: The request's signature is not valid, or its key is too weak.
+        """
+        self._order = order
+        self._request = _read_request(data)
+        _check_request(self._request)
+        self._subject = parse_subject(order.subject) if order.subject else self._request.subject
+        self._names = self._alternative_names()
+        if not self._subject and (order.profile is CertificateProfile.CA or not self._names):
+            raise UsageError("cannot issue the certificate", "the request has no subject", "--subject CN=NAME")
+
+    def issue(self, chain: Sequence[bytes], sign: Sign, now: datetime) -> IssuedCertificate:
+        """Sign the certificate. `chain` holds the CA's certificate and then any others, DER.
+
+        Raises:
+            Conflict: The CA's certificate does not permit it.
+        """
+        authorities = _path([x509.load_der_x509_certificate(each) for each in chain])
+        issuer = authorities[0]
+        _check_issuer(issuer, self._order, now)
+        key = key_on_token(certified_key(chain[0]), sign)
+        end = self._order.expiry(now, issuer.not_valid_after_utc)
+        builder = new_certificate(self._subject, self._request.public_key(), now, end).issuer_name(issuer.subject)
+        # Verifiers compare this identifier with the one in the CA's certificate, however that was computed.
+        known = extension(issuer, x509.SubjectKeyIdentifier) or x509.SubjectKeyIdentifier.from_public_key(
+            key.public_key()
+        )
+        builder = builder.add_extension(x509.AuthorityKeyIdentifier(known.digest, None, None), critical=False)
+        for value, critical in self._extensions():
+            builder = builder.add_extension(value, critical)
+        made = builder.sign(key, signature_hash(key, self._order.hash))
+        sent = [made, *(each for each in authorities if each.subject != each.issuer)]
+        return IssuedCertificate(
+            pem=made.public_bytes(Encoding.PEM),
+            chain=b"".join(each.public_bytes(Encoding.PEM) for each in sent),
+            facts=certificate_facts(made.public_bytes(Encoding.DER)),
+            names=tuple(str(name.value) for name in self._names or ()),
+            warnings=tuple(self._warnings(issuer, end)),
+        )
+
+    def _alternative_names(self) -> x509.SubjectAlternativeName | None:
+        """The names of the order or the request; for a server without any, its common name, which clients ignore."""
+        if self._order.hosts:
+            return alternative_names(self._order.hosts)
+        names = extension(self._request, x509.SubjectAlternativeName)
+        if names or self._order.profile is not CertificateProfile.SERVER:
+            return names
+        common = [str(each.value) for each in self._subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+        try:
+            return alternative_names(common or [""])
+        except UsageError:
+            hint = "--host www.example.com; or --for client, or --for ca"
+            raise UsageError("cannot issue a server certificate", "the request names no host", hint) from None
+
+    def _extensions(self) -> Iterator[tuple[x509.ExtensionType, bool]]:
+        """The extensions of the profile, and whether each is critical."""
+        profile = self._order.profile
+        ca = profile is CertificateProfile.CA
+        encrypts = profile is CertificateProfile.SERVER and isinstance(self._request.public_key(), rsa.RSAPublicKey)
+        yield x509.BasicConstraints(ca=ca, path_length=self._order.path_length if ca else None), True
+        yield key_usage(ca=ca, encrypts=encrypts), True
+        if not ca:
+            yield x509.ExtendedKeyUsage([_PURPOSES[profile]]), False
+        if self._names:
+            yield self._names, not self._subject
+
+    def _warnings(self, issuer: x509.Certificate, end: datetime) -> Iterator[str]:
+        if end == issuer.not_valid_after_utc:
+            yield f"the certificate expires with that of its CA, on {end:%Y-%m-%d}"
+        if is_authority(self._request) and self._order.profile is not CertificateProfile.CA:
+            yield f"the request asks for a CA certificate, but this is a {self._order.profile} certificate"
+        if extension(issuer, x509.NameConstraints):
+            yield "the CA has name constraints, which were not checked: test the certificate with openssl verify"
+
+
+def _read_request(data: bytes) -> x509.CertificateSigningRequest:
+    parts = file_parts(data)
+    requests = [part for part in parts if part.content is Content.REQUEST]
+    if len(requests) != 1:
+        raise wrong_content("cannot read one certificate signing request", parts, "create one: hsmctl key csr")
+    try:
+        return x509.load_der_x509_csr(requests[0].data)
+    except (ValueError, x509.InvalidVersion) as error:
+        raise UsageError("cannot read the certificate signing request", "it is damaged", "ask for it again") from error
+
+
+def _check_request(request: x509.CertificateSigningRequest) -> None:
+    what = "certificate signing request refused"
+    try:
+        public, digest = request.public_key(), request.signature_hash_algorithm
+        list(request.subject), list(request.extensions)  # parsed only when they are read
+    except (
+        KeyError,
+        TypeError,
+        ValueError,
+        UnsupportedAlgorithm,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+    ) as error:
+        raise Conflict(what, f"it cannot be read: {error}", "openssl req -noout -text -in FILE") from error
+    if digest is not None and digest.name in ("md5", "sha1"):
+        raise Conflict(what, f"it is signed with {digest.name}", "ask for a request that is signed with SHA-256")
+    if RSA_PSS_OID in request.tbs_certrequest_bytes:
+        raise Conflict(
+            what, "its key is restricted to RSA-PSS, which the certificate would not say", "ask for another key"
+        )
+    if not request.is_signature_valid:
+        raise Conflict(what, "its own signature is not valid", "ask for it again")
+    if isinstance(public, rsa.RSAPublicKey) and public.key_size < _LEAST_RSA_BITS:
+        raise Conflict(
+            what, f"its RSA key has only {public.key_size} bits", f"ask for a key of {_LEAST_RSA_BITS} or more"
+        )
+
+
+def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: datetime) -> None:
+    what = f"cannot issue with the certificate {issuer.subject.rfc4514_string()}"
+    constraints, usage = extension(issuer, x509.BasicConstraints), extension(issuer, x509.KeyUsage)
+    if constraints is None or not constraints.ca or (usage and not usage.key_cert_sign):
+        raise Conflict(what, "it is not a CA certificate", "for a root CA: hsmctl key selfsign --ca")
+    if not issuer.not_valid_before_utc <= now < issuer.not_valid_after_utc:
+        why = f"it is valid from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
+        raise Conflict(what, why, "give a valid one with --ca-cert FILE")
+    levels = constraints.path_length
+    if order.profile is CertificateProfile.CA and levels is not None and order.path_length >= levels:
+        hint = f"--path-length {levels - 1}" if levels else "issue it with a CA that is higher in the chain"
+        raise Conflict(what, f"its path length is {levels}, which does not permit this CA", hint)
+
+
+def _path(certificates: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+    """The first certificate, followed by its issuers as far as they are among the others."""
+    path, others = [certificates[0]], {each.subject: each for each in certificates}
+    others.pop(path[0].subject)
+    while path[-1].issuer in others:
+        path.append(others.pop(path[-1].issuer))
+    return path

@@ -1,0 +1,91 @@
+"""Reads PEM (RFC 7468), also after an editor, a mail program, or a YAML or JSON file has changed its layout."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.text_file import decoded
+
+_BOUNDARY = re.compile(r"-----(BEGIN|END) ([A-Z0-9#. ]{1,40})-----")
+_HEADER = re.compile(r"(?:Proc-Type|DEK-Info): *[\w,-]+", re.ASCII)
+_LAYOUT = re.compile(r"\\[rn]|[\s\u200b\ufeff]")
+_CONTROL = re.compile(r"[\x00-\x08\x0e-\x19\x1b-\x1f]")
+
+
+class PemBlock(NamedTuple):
+    """One object of a PEM file."""
+
+    label: str
+    der: bytes
+    headers: tuple[str, ...] = ()
+    """How a key in OpenSSL's traditional format is encrypted."""
+
+    @property
+    def pem(self) -> bytes:
+        """The block in the usual layout."""
+        headers = "".join(f"{header}\n" for header in self.headers) + "\n" * bool(self.headers)
+        body = base64.encodebytes(self.der).decode()
+        return f"-----BEGIN {self.label}-----\n{headers}{body}-----END {self.label}-----\n".encode()
+
+
+def text_of(data: bytes) -> str:
+    """The text in a file; empty if the file is binary."""
+    text = decoded(data, "the file", strict=False).replace("\xa0", " ").rstrip("\0\x1a")
+    return "" if _CONTROL.search(text) else text
+
+
+def pem_blocks(data: bytes) -> list[PemBlock]:
+    """The different PEM blocks in a file, in their order.
+
+    Raises:
+        UsageError: A block is incomplete or damaged.
+    """
+    return list(dict.fromkeys(_blocks(text_of(data))))
+
+
+def from_hex(text: str) -> bytes:
+    """Decode hexadecimal text, which may have `0x`, colons, commas and blanks; empty for other text."""
+    digits = re.sub(r"\b0[xX]|[\s:,]", "", text)
+    return bytes.fromhex(digits) if len(digits) % 2 == 0 and re.fullmatch("[0-9a-fA-F]+", digits) else b""
+
+
+def from_base64(text: str) -> bytes:
+    """Decode base64 or base64url, with or without padding and line ends; empty for other text."""
+    letters = _LAYOUT.sub("", text).rstrip("=")
+    try:
+        return base64.b64decode(letters.encode() + b"=" * (-len(letters) % 4), altchars=b"-_", validate=True)
+    except binascii.Error:
+        return b""
+
+
+def binary_of(data: bytes) -> bytes:
+    """The bytes that a file holds as hexadecimal or base64 text; any other file unchanged."""
+    text = text_of(data)
+    return from_hex(text) or from_base64(text) or data
+
+
+def _blocks(text: str) -> Iterator[PemBlock]:
+    boundaries = _BOUNDARY.finditer(text)
+    for begin in boundaries:
+        end = next(boundaries, None)
+        if begin[1] != "BEGIN":
+            raise _damaged(begin, "has no BEGIN line")
+        if end is None or end.groups() != ("END", begin[2]):
+            raise _damaged(begin, "has no END line")
+        body = text[begin.end() : end.start()]
+        der = from_base64(_HEADER.sub("", body))
+        if not der:
+            raise _damaged(begin, "is not valid base64")
+        yield PemBlock(begin[2], der, tuple(_HEADER.findall(body)))
+
+
+def _damaged(boundary: re.Match[str], why: str) -> UsageError:
+    line = boundary.string.count("\n", 0, boundary.start()) + 1
+    return UsageError(
+        "cannot read the PEM file", f"the {boundary[2]} at line {line} {why}", "copy the whole file again"
+    )

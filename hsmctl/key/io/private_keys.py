@@ -1,0 +1,105 @@
+"""Opens private keys and PKCS#12 keystores, and tells a wrong passphrase from a damaged file."""
+
+from __future__ import annotations
+
+import hashlib
+import warnings
+from collections.abc import Callable
+from contextlib import suppress
+
+from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
+from cryptography.x509.oid import PublicKeyAlgorithmOID
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import Secret
+from hsmctl.key.io.file_formats import Content, FilePart
+from hsmctl.key.io.public_keys import pss_only_error, refuse_pss_only
+
+_KEY_BAG = bytes.fromhex("060b2a864886f70d010c0a0102")
+"""The object identifier in front of each key of a PKCS#12 keystore; `cryptography` returns only the first key."""
+_CHECK = "check it: openssl pkey -noout -check -in FILE"
+
+
+def load_private_key(data: bytes, passphrase: Callable[[], Secret]) -> object:
+    """The key in a `FilePart`; the passphrase is asked for only if it is encrypted.
+
+    Raises:
+        UsageError: The key is damaged or not supported, or the passphrase is wrong.
+    """
+    refuse_pss_only(data)
+    try:
+        return _load(data, None)
+    except TypeError:  # it is encrypted
+        return _decrypt(data, passphrase().reveal().encode())
+    except ValueError as error:
+        why = "it is damaged, or it only refers to a key in CloudHSM (reference PEM)"
+        raise UsageError("cannot read the private key", why, _CHECK) from error
+
+
+def open_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> list[FilePart]:
+    """The private key and the certificates in a keystore.
+
+    Raises:
+        UsageError: The passphrase is wrong, or there are several keys.
+    """
+    store = _load_pkcs12(data, passphrase)
+    if store.cert and store.cert.certificate.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
+        raise pss_only_error()
+    if (keys := data.count(_KEY_BAG)) > 1:
+        hint = "copy one: keytool -importkeystore -srckeystore FILE -srcalias NAME -destkeystore new.p12"
+        raise UsageError("cannot read the PKCS#12 keystore", f"it holds {keys} keys", hint)
+    certificates = filter(None, (store.cert, *store.additional_certs))
+    parts = [FilePart(Content.CERTIFICATE, each.certificate.public_bytes(Encoding.DER)) for each in certificates]
+    if store.key:
+        parts.append(
+            FilePart(Content.PRIVATE, store.key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
+        )
+    return parts
+
+
+def _load_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> pkcs12.PKCS12KeyAndCertificates:
+    with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
+        with suppress(ValueError):
+            return pkcs12.load_pkcs12(data, None)
+        try:
+            return pkcs12.load_pkcs12(data, passphrase().reveal().encode())
+        except ValueError as error:
+            why, hint = "the passphrase is wrong, or it is damaged", "check it: openssl pkcs12 -noout -in FILE"
+            raise UsageError("cannot open the PKCS#12 keystore", why, hint) from error
+
+
+def _load(data: bytes, password: bytes | None) -> object:
+    try:
+        if data.startswith(b"-----BEGIN OPENSSH"):
+            return serialization.load_ssh_private_key(data, password)
+        load = serialization.load_pem_private_key if data.startswith(b"-----") else serialization.load_der_private_key
+        return load(data, password)
+    except UnsupportedAlgorithm as error:
+        raise UsageError("unsupported private key", str(error), "use RSA, EC, Ed25519 or X25519") from error
+
+
+def _decrypt(data: bytes, password: bytes) -> object:
+    try:
+        key = _load(data, password)
+    except (InvalidTag, TypeError, ValueError) as error:
+        raise UsageError("cannot decrypt the private key", "the passphrase is wrong", _CHECK) from error
+    refuse_pss_only(_decrypted_pkcs8(data, password))
+    return key
+
+
+def _decrypted_pkcs8(der: bytes, password: bytes) -> bytes:
+    """The plain form of a key under PBKDF2, else nothing: `cryptography` drops a restriction to PSS without notice."""
+    from asn1crypto.keys import EncryptedPrivateKeyInfo
+
+    try:
+        sealed = EncryptedPrivateKeyInfo.load(der)
+        how = sealed["encryption_algorithm"]
+        key = hashlib.pbkdf2_hmac(how.kdf_hmac, password, how.kdf_salt, how.kdf_iterations, how.key_length)
+        cipher = algorithms.AES(key) if how.encryption_cipher == "aes" else TripleDES(key)
+        return Cipher(cipher, modes.CBC(how.encryption_iv)).decryptor().update(sealed["encrypted_data"].native)
+    except (KeyError, TypeError, ValueError):
+        return b""

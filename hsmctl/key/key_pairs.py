@@ -1,0 +1,106 @@
+"""Finds the public key of a private one.
+
+An RSA key shows it. For other keys it is in a public object or, after keytool, only in a certificate. A unique id joins
+the two. Where only a label does, or several keys share the id, the private key signs random data to decide.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.text_format import shell_word
+from hsmctl.token.ports import CertificateMaker, KeyFormats, Sign, Token
+from hsmctl.token.rules.algorithms import signature_input, signing_method
+from hsmctl.token.rules.key import Key, ObjectClass, text
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyPairs:
+    """Joins private keys, public keys and certificates by value. Public keys are DER."""
+
+    formats: KeyFormats
+    maker: CertificateMaker
+
+    def known(self, token: Token, key: Key) -> bytes:
+        """The public key of an object as far as it is known without using a key; else empty."""
+        if own := self.shown(token, key):
+            return own
+        beside = token.objects.find({"id": key.identity.key_id}) if key.identity.key_id else ()
+        if sum(each.identity.object_class is ObjectClass.PRIVATE for each in beside) != 1:
+            return b""
+        halves = [each for each in beside if each.identity.object_class is ObjectClass.PUBLIC]
+        found = self._all_shown(token, halves or beside)
+        return found[0] if len(found) == 1 else b""
+
+    def public(self, token: Token, key: Key) -> bytes:
+        """The public key of an object.
+
+        Raises:
+            Conflict: It is not on the token.
+        """
+        if known := self.known(token, key):
+            return known
+        candidates = self._all_shown(token, named_alike(token, key))
+        if "sign" in key.attributes and (proved := self._proved(token, key, candidates)):
+            return proved
+        raise _missing(key)
+
+    def own(self, token: Token, key: Key, candidates: Sequence[bytes]) -> bytes:
+        """The one of these public keys that belongs to an object; empty if none does.
+
+        Raises:
+            Conflict: The object's public key is not on the token, and it may not sign.
+        """
+        if known := self.known(token, key):
+            return known if known in candidates else b""
+        if "sign" not in key.attributes:
+            raise _missing(key)
+        return self._proved(token, key, candidates)
+
+    def shown(self, token: Token, key: Key) -> bytes:
+        """The public key in an object's own values; empty if they have none."""
+        values = token.objects.values(key)
+        if key.identity.object_class is ObjectClass.CERTIFICATE:
+            return self.maker.public_key(values.get("value", b""))
+        try:
+            return self.formats.public(key, values, "der")
+        except UsageError:
+            return b""
+
+    def signer(self, token: Token, private: Key) -> Sign:
+        """The function that signs with a key, in the format for X.509."""
+
+        def sign(data: bytes, algorithm: str, digest: str) -> bytes:
+            how = signing_method(private, algorithm, digest or "sha256")
+            given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
+            made = token.uses.use("sign", private, how.mechanism, given).data
+            return self.formats.der_signature(made) if how.algorithm == "ecdsa" else made
+
+        return sign
+
+    def _all_shown(self, token: Token, keys: Sequence[Key]) -> list[bytes]:
+        return list(dict.fromkeys(filter(None, (self.shown(token, each) for each in keys))))
+
+    def _proved(self, token: Token, private: Key, candidates: Sequence[bytes]) -> bytes:
+        if not any(candidates):
+            return b""
+        data = b"hsmctl key pair test " + secrets.token_bytes(32)
+        signature = self.signer(token, private)(data, "", "sha256")
+        return next((each for each in candidates if each and self.maker.signed_by(each, data, signature)), b"")
+
+
+def named_alike(token: Token, key: Key) -> list[Key]:
+    """The public keys and certificates with the id or the label of a key."""
+    names = {"id": key.identity.key_id, "label": key.identity.label}
+    found = dict.fromkeys(each for name, value in names.items() if value for each in token.objects.find({name: value}))
+    return [each for each in found if each.identity.object_class in (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)]
+
+
+def _missing(key: Key) -> Conflict:
+    why = "the key does not show it, and no public key or certificate with its id or label is known to be its own"
+    same_id = f" --id {key.identity.key_id.hex()}" if key.identity.key_id else ""
+    hint = f"hsmctl key import PUBLIC_KEY_FILE --label {shell_word(text(key.identity.label) or 'NAME')}{same_id}"
+    return Conflict(f"the public key of {key.identity} is missing", why, hint)
