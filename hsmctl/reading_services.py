@@ -62,6 +62,7 @@ class ReadingServices(Connection):
             customer_ca=self._customer_ca,
             history=self.history,
             operations=operations.all,
+            journal_losses=operations.lost,
             busy=lambda operation: operations.holder(operation) is not None,
             evidence=self.evidence,
             reach=reach(self.context, self.net) if any(entry.source for entry in self.context.clients) else None,

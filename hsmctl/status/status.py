@@ -13,7 +13,7 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster, ClusterState, called, is_id
 from hsmctl.aws.ports import ControlPlane, Identity, KeyStores, Metrics
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Holds
@@ -24,16 +24,17 @@ from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, worst_first
 from hsmctl.sync.cluster_check import EvidenceService
+from hsmctl.sync.known_problems import remember
 from hsmctl.sync.ports import History
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.known_problems import RECENT, seen_in
 
 OLDEST_BACKUP = timedelta(hours=26)
 """Maximum age of the newest backup: CloudHSM makes one at least every 24 hours (user guide, backups)."""
 
 _METRIC_MAX_AGE = timedelta(minutes=15)
 """Maximum age of a metric's value; HSMs publish one per minute, with minutes of delay."""
-_SYNC_CHECK_MAX_AGE = timedelta(hours=24)
-"""Maximum age of the last sync check to be shown."""
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5
 """How long before the time limit the evidence about keys and users ends, so that what has arrived is used."""
@@ -65,7 +66,7 @@ class _FactQuery:
     ask: Callable[[], Any]
 
     def __str__(self) -> str:
-        return f"{self.field} of {self.cluster_id}"
+        return f"{self.field} of {self.cluster_id}" if self.cluster_id else self.field
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,6 +86,8 @@ class StatusService:
     """The customer CA's certificate, if the context has it."""
     history: History
     operations: Callable[[], tuple[Operation, ...]]
+    journal_losses: Callable[[], tuple[str, ...]]
+    """Warnings about damaged lines of the journal."""
     busy: Callable[[Operation], bool]
     """Whether a process on this machine is working on an operation."""
     evidence: EvidenceService
@@ -105,9 +108,13 @@ class StatusService:
         told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         asks = [ask for cluster in clusters for ask in self._queries(cluster, wish, deadline - _JUDGING_SECONDS)]
         asks.append(_FactQuery("", "stores", self.key_stores.all))
+        asks += [_FactQuery("", "operations", self._interrupted), _FactQuery("", "journal_losses", self.journal_losses)]
         everywhere: dict[str, Any] = {}
         for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
             told.get(ask.cluster_id, everywhere)[ask.field] = outcome
+        interrupted = everywhere.pop("operations")
+        for name, facts in told.items():
+            facts["open_operations"] = _operations_of(name, interrupted)
         known = (Facts(cluster=one, at=now, **everywhere, **told[one.cluster_id]) for one in clusters)
         return worst_first([cluster_status(facts, wish.oldest_backup) for facts in known])
 
@@ -131,13 +138,13 @@ class StatusService:
         yield _FactQuery(name, "backups", lambda: self.plane.backups(name))
         yield _FactQuery(name, "papers", lambda: tuple(self._certificates(cluster)))
         yield _FactQuery(name, "hold", lambda: self.holds.of(name))
-        yield _FactQuery(name, "open_operations", lambda: self._interrupted_operations(name))
+        yield _FactQuery(name, "known_problems", lambda: self.history.problems(name))
         yield _FactQuery(name, "last_check", lambda: self._last_check(name))
         if active:
             yield _FactQuery(name, "unhealthy", lambda: self.metrics.samples(name, active, UNHEALTHY, _METRIC_MAX_AGE))
         if active and cluster.state in RUNNING_STATES:
             levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if wish.host else [])})
-            yield _FactQuery(name, "coverage", lambda: self.evidence.check(cluster, levels, deadline=until))
+            yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, until))
             yield _FactQuery(name, "sessions", lambda: self.metrics.samples(name, active, _SESSIONS, _METRIC_MAX_AGE))
         reach = self.reach
         if wish.reach and reach is not None and cluster.hsms:
@@ -151,17 +158,26 @@ class StatusService:
             if text:
                 yield CertificateExpiry(what=what, expires=self.papers.describe(text).expires)
 
-    def _interrupted_operations(self, cluster_id: str) -> tuple[str, ...]:
-        """The open operations on the cluster that no process is working on."""
-        mine = [each for each in self.operations() if each.target == cluster_id]
-        return tuple(each.operation_id for each in mine if each.state is OperationState.OPEN and not self.busy(each))
+    def _coverage(self, cluster: Cluster, levels: frozenset[EvidenceLevel], until: float) -> CoverageReport:
+        report = self.evidence.check(cluster, levels, deadline=until)
+        remember(self.history, cluster.cluster_id, seen_in(report), self.clock.now())
+        return report
+
+    def _interrupted(self) -> list[Operation]:
+        """The open operations that no process is working on; the journal is read once for all clusters."""
+        return [each for each in self.operations() if each.state is OperationState.OPEN and not self.busy(each)]
 
     def _last_check(self, cluster_id: str) -> LastCheck | None:
-        checks = self.history.checks(cluster_id, self.clock.now() - _SYNC_CHECK_MAX_AGE)
+        checks = self.history.checks(cluster_id, self.clock.now() - RECENT)
         if not checks:
             return None
         last = checks[-1]
         return LastCheck(at=last.at, verdict=last.verdict, says=last.says, well=last.well)
+
+
+def _operations_of(cluster_id: str, read: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:
+    """The ids of the operations on one cluster."""
+    return Ok([each.operation_id for each in read.value if each.target == cluster_id]) if isinstance(read, Ok) else read
 
 
 @dataclass(frozen=True, slots=True)

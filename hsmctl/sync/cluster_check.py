@@ -25,6 +25,7 @@ from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.host.cli_hosts import ConsoleService
 from hsmctl.host.cli_ports import Console
 from hsmctl.host.rules.user import Role
+from hsmctl.sync.known_problems import remember
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -35,6 +36,7 @@ from hsmctl.sync.rules.cluster_evidence import (
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge, words
+from hsmctl.sync.rules.known_problems import seen_in
 from hsmctl.token.ports import Login
 
 if TYPE_CHECKING:
@@ -76,6 +78,7 @@ class EvidenceService:
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         report = self.check(cluster, levels, host, deadline)
+        remember(self.history(), cluster.cluster_id, seen_in(report), self.clock.now())
         try:
             self.history().record(_past(report, self.clock.now()), frozenset())
         except (Unreachable, Conflict) as error:

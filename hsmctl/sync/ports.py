@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Protocol
 
 from hsmctl.sync.rules.history import PastCheck
+from hsmctl.sync.rules.known_problems import KnownProblem
 from hsmctl.token.rules.key import Identity
 
 
@@ -27,6 +28,24 @@ class History(Protocol):
 
         Raises:
             Unreachable: the history cannot be read now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
+        """The problems of a cluster that were found and not yet seen to be gone.
+
+        Raises:
+            Unreachable: the history cannot be read now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
+        """Replace the problems of these subjects.
+
+        Raises:
+            Unreachable: the history cannot be written now.
             Conflict: a newer hsmctl wrote the history.
         """
         ...

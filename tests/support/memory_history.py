@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.sync.rules.history import PastCheck
+from hsmctl.sync.rules.known_problems import KnownProblem
 from hsmctl.token.rules.key import Identity
 
 
@@ -16,6 +17,7 @@ class MemoryHistory:
     def __init__(self) -> None:
         self.written: list[PastCheck] = []
         self.born: dict[tuple[str, Identity], datetime | None] = {}
+        self.known: dict[str, tuple[KnownProblem, ...]] = {}
         self.error: HsmctlError | None = None
         """Raised by every method, if set."""
 
@@ -35,6 +37,14 @@ class MemoryHistory:
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
         self._fail()
         return tuple(past for past in self.written if scope in (None, past.scope) and past.at >= since)
+
+    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
+        self._fail()
+        return self.known.get(cluster_id, ())
+
+    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
+        kept = (each for each in self.problems(cluster_id) if each.subject not in subjects)
+        self.known[cluster_id] = (*kept, *problems)
 
     def appeared(self, scope: str) -> Mapping[Identity, datetime]:
         self._fail()

@@ -18,6 +18,7 @@ from hsmctl.sync.io.history import MEMORY, VERSION, SqliteHistory
 from hsmctl.sync.ports import History
 from hsmctl.sync.rules.comparison import compare
 from hsmctl.sync.rules.history import PastCheck, past
+from hsmctl.sync.rules.known_problems import KnownProblem
 from hsmctl.token.rules.replica import Reading
 
 FIXTURES = Path(__file__).parents[1] / "data" / "history"
@@ -123,3 +124,17 @@ def test_a_rival_who_writes_for_long_is_not_waited_for(tmp_path: Path) -> None:
         with pytest.raises(Unreachable, match="locked"):
             checked(SqliteHistory(file), LATER, reading("a", key()))
     assert len(SqliteHistory(file).checks(None, NOW)) == 1
+
+
+def test_problems_are_replaced_by_subject_and_cluster(history: History) -> None:
+    users, keys = KnownProblem("users", NOW, "locked"), KnownProblem("keys", LATER, "missing")
+    assert history.problems("one") == ()
+    for cluster in ("one", "two"):
+        history.replace_problems(cluster, ("users", "keys"), (users, keys))
+    history.replace_problems("one", ("users",), ())
+    assert (history.problems("one"), history.problems("two")) == ((keys,), (users, keys))
+
+
+def test_a_clock_that_was_years_ahead_neither_hides_later_checks_nor_deletes_all(history: History) -> None:
+    made = [checked(history, at, reading("a", key())) for at in (*[NOW] * 5, NOW + 3 * MEMORY, LATER)]
+    assert list(history.checks(None, NOW))[-5:] == made[-5:]

@@ -20,7 +20,7 @@ from hsmctl.cli.verb import Noun, Seconds, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.client_level import ClientLevel as Worth
-from hsmctl.sync.commands.last_check import last_check
+from hsmctl.sync.commands.last_check import exchange_findings
 
 _MARKS = {"ok": Mark.REPORTED, "warn": Mark.ATTENTION, "bad": Mark.BAD, "unknown": Mark.UNREADABLE}
 
@@ -85,18 +85,19 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     session.check_account(cluster)
     found = facade.cluster.only(cluster)
     rows: list[FindingRow] = []
-    silent = 0
+    seen: dict[str, list[str]] = {}
     names = hosts or facade.client.clients.names()
     for name, outcome in facade.client.check(found, names, seconds=deadline):
-        silent += isinstance(outcome, Failed)
+        if not isinstance(outcome, Failed):
+            seen[f"client {name}"] = [f"client {name}: {one.says}" for one in outcome.value if one.level is Worth.BAD]
         rows += [_silent(name, outcome)] if isinstance(outcome, Failed) else map(_row, outcome.value)
     ordered = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(
         cluster_id=found.cluster_id,
         hosts=len(names),
-        unreachable=silent,
+        unreachable=sum(f"client {name}" not in seen for name in names),
         findings=ordered,
-        sync_check=last_check(session, found.cluster_id),
+        sync_check=exchange_findings(session, found.cluster_id, seen),
     )
     return session.show(CHECK, document, region=found.region, code=_code(document))
 

@@ -10,7 +10,6 @@ import click
 from hsmctl.access.commands.quorum import KEY
 from hsmctl.access.user import Users, UserService
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
@@ -23,7 +22,10 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.change_preconditions import AdminAccess
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role
-from hsmctl.sync.commands.last_check import last_check
+from hsmctl.sync.commands.last_check import exchange_findings
+from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.cluster_verdict import judge
+from hsmctl.sync.rules.known_problems import seen_in
 
 _ROLES = click.Choice(list(map(str, Role)))
 
@@ -70,14 +72,13 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     Exit 1 if a user is locked or not the same on every HSM, 6 if the client host is not connected to all HSMs.
     """
     facade = session.hsmctl
-    found = facade.user.list(facade.cluster.only(cluster), client)
-    code = ExitCode.OK
-    if found.connected < found.active:
-        code = ExitCode.PARTIAL
-    if any(not user.sound for user in found.users):
-        code = ExitCode.NO
-    shown = replace(document(found), sync_check=last_check(session, found.cluster_id))
-    return session.show(LIST, shown, region=facade.aws.plane.region, warnings=_warnings(found), code=code)
+    chosen = facade.cluster.only(cluster)
+    found, active = facade.user.list(chosen, client), tuple(hsm.hsm_id for hsm in chosen.active_hsms)
+    report = judge(
+        ClusterEvidence(cluster_id=found.cluster_id, active=active, connected=found.connected, users=found.users)
+    )
+    shown = replace(document(found), sync_check=exchange_findings(session, found.cluster_id, seen_in(report)))
+    return session.show(LIST, shown, region=facade.aws.plane.region, warnings=_warnings(found), code=report.exit_code)
 
 
 @verb(

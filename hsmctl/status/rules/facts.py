@@ -11,6 +11,7 @@ from hsmctl.aws.metric_values import KeyStore, Samples
 from hsmctl.base.evidence import Outcome
 from hsmctl.change.rules.hold import Hold
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.known_problems import KnownProblem
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,3 +56,5 @@ class Facts:
     reach: Outcome[ClientReach] | None = None
     hold: Outcome[Hold | None] | None = None
     open_operations: Outcome[Sequence[str]] | None = None
+    known_problems: Outcome[Sequence[KnownProblem]] | None = None
+    journal_losses: Outcome[Sequence[str]] | None = None

@@ -10,12 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state, of_type, of_zones
+from hsmctl.status.rules.earlier_findings import of_journal, of_known_problems
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
@@ -88,9 +90,11 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
         *of_type(facts.cluster, facts.at),
         *_findings_from(StatusTopic.HOLD, "holds", facts.hold, of_hold),
         *_findings_from(StatusTopic.OPERATION, "operations", facts.open_operations, of_operations),
+        *_findings_from(StatusTopic.OPERATION, "operations", facts.journal_losses, of_journal),
+        *_findings_from(StatusTopic.KEYS, "last check", facts.known_problems, partial(of_known_problems, facts)),
     ]
     order = list(StatusSeverity)
-    ranked = tuple(sorted(found, key=lambda each: order.index(each.severity)))
+    ranked = tuple(sorted(dict.fromkeys(found), key=lambda each: order.index(each.severity)))
     return ClusterStatus(cluster=facts.cluster, findings=ranked, errors=_errors(facts), facts=facts)
 
 

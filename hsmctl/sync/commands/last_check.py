@@ -1,24 +1,26 @@
-"""What the last sync check of this machine found, for commands that ask less than it does."""
+"""What other commands of this machine found lately, for commands that ask less than a sync check."""
 
 from __future__ import annotations
-
-from datetime import timedelta
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
+from hsmctl.sync.known_problems import remember
+from hsmctl.sync.rules.known_problems import RECENT, Seen
 
-MAX_AGE = timedelta(hours=24)
 
-
-def last_check(session: Session, cluster_id: str) -> str:
-    """`last sync check 2 h ago: not in sync: 1 finding`, or that there was none."""
-    facade = session.hsmctl
-    now = facade.clock.now()
+def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
+    """Store what this command has seen; returns the last sync check and the problems of other subjects, with ages."""
+    history, now = session.hsmctl.history, session.hsmctl.clock.now()
+    remember(history, cluster_id, seen, now)
     try:
-        checks = facade.history.checks(cluster_id, now - MAX_AGE)
+        checks, problems = history.checks(cluster_id, now - RECENT), history.problems(cluster_id)
     except (Unreachable, Conflict) as error:
         return f"last sync check unknown: {error}"
-    if not checks:
-        return "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies"
-    return f"last sync check {age(now, checks[-1].at)} ago: {checks[-1].says}"
+    last = "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies"
+    if checks:
+        last = f"last sync check {age(now, checks[-1].at)} ago: {checks[-1].says}"
+    others = [each for each in problems if each.subject not in seen and now - each.at <= RECENT]
+    return "; ".join(
+        [last, *(f"found {age(now, each.at)} ago: {each.says}" for each in others if each.says not in last)]
+    )

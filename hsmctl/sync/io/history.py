@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -17,6 +17,7 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.private_files import private_folder
 from hsmctl.sync.rules.compared_key import Cell
 from hsmctl.sync.rules.history import PastCheck, PastProblem, PastReplica
+from hsmctl.sync.rules.known_problems import KnownProblem
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 MEMORY = timedelta(days=400)
@@ -48,6 +49,8 @@ _STEPS = (
 )
 """What each version adds to the one before."""
 VERSION = len(_STEPS)
+_PROBLEMS = "CREATE TABLE IF NOT EXISTS problems (scope TEXT, subject TEXT, at TEXT, says TEXT)"
+"""Created by the first problem. Older versions ignore the table, so it needs no new format."""
 
 
 class SqliteHistory:
@@ -64,19 +67,38 @@ class SqliteHistory:
             _insert(database, check)
             if check.replicas:
                 _sight(database, check, keys, appeared=known is not None)
-            database.execute("DELETE FROM checks WHERE at < ?", (_text(check.at - MEMORY),))
+            # Two at a time: a clock that is years ahead for a moment must not delete the history.
+            database.execute(
+                "DELETE FROM checks WHERE id IN (SELECT id FROM checks WHERE at < ? ORDER BY id LIMIT 2)",
+                (_text(check.at - MEMORY),),
+            )
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
-        """The checks of a scope, or of all scopes, oldest first."""
-        if not self._path.exists():
-            return ()
-        with self._opened() as database:
+        """The checks of a scope, or of all scopes, in the order in which they were made, whatever the clock said."""
+        with self._reading() as database:
             rows = database.execute(
                 "SELECT id, at, scope, verdict, says, exit, keys FROM checks"
-                " WHERE at >= ? AND scope = coalesce(?, scope) ORDER BY at, id",
+                " WHERE at >= ? AND scope = coalesce(?, scope) ORDER BY id",
                 (_text(since), scope),
             ).fetchall()
             return tuple(_past(database, row) for row in rows)
+
+    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
+        """The problems of a cluster that were found and not yet seen to be gone."""
+        with self._reading() as database:
+            if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'problems'").fetchone():
+                return ()
+            rows = database.execute("SELECT subject, at, says FROM problems WHERE scope = ?", (cluster_id,))
+            return tuple(KnownProblem(subject, datetime.fromisoformat(at), says) for subject, at, says in rows)
+
+    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
+        """Replace the problems of these subjects."""
+        with self._opened() as database:
+            database.execute(_PROBLEMS)
+            gone = [(cluster_id, subject) for subject in subjects]
+            database.executemany("DELETE FROM problems WHERE scope = ? AND subject = ?", gone)
+            rows = [(cluster_id, each.subject, _text(each.at), each.says) for each in problems]
+            database.executemany("INSERT INTO problems VALUES (?, ?, ?, ?)", rows)
 
     def appeared(self, scope: str) -> Mapping[Identity, datetime]:
         """When keys appeared that an earlier check of this scope did not find."""
@@ -87,17 +109,15 @@ class SqliteHistory:
         return self._sightings(scope, "1")
 
     def _sightings(self, scope: str, where: str) -> Mapping[Identity, datetime]:
-        if not self._path.exists():
-            return {}
         chosen = "SELECT class, key_id, label, first_seen FROM sightings WHERE scope = ? AND "
-        with self._opened() as database:
+        with self._reading() as database:
             rows = database.execute(chosen + where, (scope,))
             return {_identity(*row[:3]): datetime.fromisoformat(row[3]) for row in rows}
 
     @contextmanager
     def _opened(self) -> Iterator[sqlite3.Connection]:
         """Open the database in one transaction, upgraded to this version."""
-        try:
+        with self._errors_translated():
             private_folder(self._path.parent)
             os.close(os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
             with closing(sqlite3.connect(self._path, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
@@ -106,8 +126,23 @@ class SqliteHistory:
                 _bring_forward(database, self._path)
                 yield database
                 database.execute("COMMIT")
-        except (sqlite3.Error, OSError) as error:
-            raise Unreachable(str(self._path), str(error), "try again, or move the file away") from error
+
+    @contextmanager
+    def _reading(self) -> Iterator[sqlite3.Connection]:
+        """Open the database without a write lock, which a read-only folder does not give; empty if there is none."""
+        with self._errors_translated():
+            name = self._path if self._path.exists() and self._path.stat().st_size else ":memory:"
+            with closing(sqlite3.connect(name, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
+                database.execute("BEGIN")
+                _bring_forward(database, self._path)
+                yield database
+
+    @contextmanager
+    def _errors_translated(self) -> Iterator[None]:
+        try:
+            yield
+        except (sqlite3.Error, OSError, ValueError) as error:
+            raise Unreachable(str(self._path), str(error), "hsmctl doctor") from error
 
 
 def _bring_forward(database: sqlite3.Connection, path: Path) -> None:
