@@ -47,7 +47,7 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
     except (TypeError, AttributeError) as error:
         raise UsageError(what, "a member has the wrong type", hint) from error
     except (ValueError, ArithmeticError) as error:
-        odd = lookalike(data.decode())
+        odd = lookalike(data.decode(errors="replace"))
         raise UsageError(what, f"{error}; it contains {odd}" if odd else str(error), hint) from error
 
 
