@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from hsmctl.host.ports import Clients
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.ports import NetworkCache, NetworkReader
-    from hsmctl.posture.ports import AccountAccess, AccountRecords
+    from hsmctl.posture.ports import AccountAccess, AccountRecords, VpcSettings
     from hsmctl.status.ports import CloudTrail
     from hsmctl.sync.io.history import SqliteHistory
     from hsmctl.token.io.agent_tokens import LoginGate
@@ -272,6 +272,21 @@ class Ports:
         from hsmctl.posture.io.records import AwsAccountRecords
 
         return AwsAccountRecords(self._here)
+
+    @cached_property
+    def vpc_settings(self) -> VpcSettings:
+        """Subnets, flow logs and endpoints of the region."""
+        from hsmctl.posture.io.vpc_settings import AwsVpcSettings
+
+        return AwsVpcSettings(self._here)
+
+    @cached_property
+    def iam_trail(self) -> CloudTrail:
+        """The event history of the region in which AWS records changes in IAM."""
+        from hsmctl.posture.io.iam import iam_region
+        from hsmctl.status.io.cloudtrail import AwsCloudTrail
+
+        return AwsCloudTrail(partial(self.aws.client, "cloudtrail", iam_region(self.aws.plane.region)))
 
     def _here(self, service: str) -> object:
         """A client of an AWS service in the context's region."""

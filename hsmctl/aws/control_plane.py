@@ -127,11 +127,11 @@ class CloudHsmPlane:
         return self._new_client_for_changes()
 
 
-def pages(operation: Callable[..., Page], **asked: object) -> Iterator[Page]:
+def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **asked: object) -> Iterator[Page]:
     """All pages of a result; boto3's own paginators take too long to load."""
     while True:
         page = operation(**asked)
         yield page
-        if not page.get("NextToken"):
+        if not page.get(marker):
             return
-        asked["NextToken"] = page["NextToken"]
+        asked[marker] = page[marker]

@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from hsmctl.posture.rules.account import AuditLogGroup, IamUser, MetricAlarm, Principal, RootUser, Trail
+from hsmctl.posture.rules.account import (
+    AuditLogGroup,
+    EventWatch,
+    IamUser,
+    MetricAlarm,
+    Principal,
+    RootUser,
+    SubnetSettings,
+    Trail,
+)
 
 
 class AccountAccess(Protocol):
@@ -39,10 +48,30 @@ class AccountRecords(Protocol):
         """The alarms on metrics of CloudHSM."""
         ...
 
+    def watches(self) -> tuple[EventWatch, ...]:
+        """What reports deletions in CloudHSM."""
+        ...
+
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
         """The audit log of a cluster.
 
         Raises:
             Conflict: there is none.
         """
+        ...
+
+
+class VpcSettings(Protocol):
+    """Settings of a region's VPCs that do not decide whether a packet arrives."""
+
+    def subnets(self) -> Mapping[str, SubnetSettings]:
+        """The subnets by their ids."""
+        ...
+
+    def flow_logs(self) -> frozenset[str]:
+        """The VPCs, subnets and interfaces with a flow log."""
+        ...
+
+    def api_endpoints(self) -> frozenset[str]:
+        """The VPCs with an endpoint for CloudHSM's API."""
         ...

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.aws.cluster import BackupState, Cluster
@@ -17,10 +17,13 @@ from hsmctl.base.fanout import each
 from hsmctl.base.ports import Clock
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.waiver import Waiver
-from hsmctl.cluster.ports import Backups, CustomerCa
+from hsmctl.cluster.ports import AuditLog, Backups, CustomerCa
+from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
+from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.key.rules.lint import LintResult
-from hsmctl.posture.ports import AccountAccess, AccountRecords
+from hsmctl.posture.ports import AccountAccess, AccountRecords, VpcSettings
+from hsmctl.posture.rules.backup_rules import newest_first, pending_early
 from hsmctl.posture.rules.estate import FACTS, Estate, estate
 from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.judge import PostureResult, judge_account, judge_cluster, needed_facts, worst_first
@@ -84,6 +87,9 @@ class PostureService:
     evidence: EvidenceService
     access: AccountAccess
     records: AccountRecords
+    vpcs: VpcSettings
+    audit: AuditLog
+    check_clients: Callable[[Cluster], Mapping[str, Outcome[tuple[ClientFinding, ...]]]]
     backups: Backups
     copies: Callable[[], BackupCopies]
     customer_ca: CustomerCa
@@ -158,6 +164,11 @@ class PostureService:
         yield _Query(_ACCOUNT, "alarms", self.records.alarms)
         yield _Query(_ACCOUNT, "copies", self.copies)
         yield _Query(_ACCOUNT, "stores", self.status.key_stores.all)
+        yield _Query(_ACCOUNT, "watches", self.records.watches)
+        yield _Query(_ACCOUNT, "backups", self.status.plane.backups)
+        yield _Query(_ACCOUNT, "subnets", self.vpcs.subnets)
+        yield _Query(_ACCOUNT, "flow_logs", self.vpcs.flow_logs)
+        yield _Query(_ACCOUNT, "api_endpoints", self.vpcs.api_endpoints)
 
     def _of_cluster(self, cluster: Cluster) -> Iterator[_Query]:
         name = cluster.cluster_id
@@ -167,6 +178,13 @@ class PostureService:
         yield _Query(name, "customer_ca", lambda: self.customer_ca.located(cluster))
         yield _Query(name, "audit_log", lambda: self.records.audit_log(name))
         yield _Query(name, "keys", lambda: self.keys(cluster))
+        yield _Query(name, "clients", lambda: self.check_clients(cluster))
+        yield _Query(name, "audit_entries", lambda: self._audit_entries(cluster))
+
+    def _audit_entries(self, cluster: Cluster) -> Mapping[str, Sequence[AuditEntry]]:
+        name, now = cluster.cluster_id, self.clock.now()
+        since = now - timedelta(days=1)
+        return {hsm: self.audit.entries(name, hsm, since, now).entries for hsm in self.audit.streams(name, since)}
 
     @property
     def _instances(self) -> Mapping[str, str]:
@@ -175,10 +193,11 @@ class PostureService:
 
     def _sharing(self, cluster: Cluster) -> BackupSharing:
         known = self.status.plane.backups(cluster.cluster_id)
-        found = [backup for backup in known if backup.state is BackupState.READY and backup.created and backup.arn]
-        newest = sorted(found, key=lambda backup: str(backup.created), reverse=True)[:_READ_BACKUPS]
+        found = [backup for backup in newest_first(known, cluster, BackupState.READY) if backup.arn]
+        newest = found[:_READ_BACKUPS]
         accounts = {backup.backup_id: shared_with(self.backups.policy(backup.arn)) for backup in newest}
-        return BackupSharing(accounts=accounts, total=len(found))
+        marked = (*(each for each in found if each.never_expires), *pending_early(known, cluster, self.clock.now()))
+        return BackupSharing(accounts=accounts, total=len(found), marked=marked)
 
 
 def _known(facts: type, read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:

@@ -13,6 +13,7 @@ from world import FakeClock
 from hsmctl.base.errors import Conflict
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.io.records import AwsAccountRecords
+from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rule
 from hsmctl.posture.rules.iam_access import Access, access
 
 TRUST = json.dumps({"Version": "2012-10-17", "Statement": []})
@@ -92,3 +93,38 @@ def test_a_bucket_that_deletes_early_is_seen(aws: EmulatedAws, tmp_path: Path) -
     rule = {"ID": "short", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30}}
     s3.put_bucket_lifecycle_configuration(Bucket="files", LifecycleConfiguration={"Rules": [rule]})
     assert AwsAccountRecords(aws.client).trails()[0].kept_days == 30
+
+
+def test_only_conditions_that_stop_a_stolen_key_count(aws):
+    iam = aws.client("iam")
+    denials = {
+        "mfa": {"BoolIfExists": {"aws:MultiFactorAuthPresent": "false"}},
+        "mfa-of-sessions": {"Bool": {"aws:MultiFactorAuthPresent": "false"}},
+        "region": {"StringNotEquals": {"aws:RequestedRegion": REGION}},
+    }
+    for name, condition in denials.items():
+        denial = {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": condition}
+        document = json.dumps({"Version": "2012-10-17", "Statement": denial})
+        iam.create_role(RoleName=name, AssumeRolePolicyDocument=TRUST)
+        iam.put_role_policy(RoleName=name, PolicyName="all", PolicyDocument=allowing("*"))
+        iam.put_role_policy(RoleName=name, PolicyName="unless", PolicyDocument=document)
+    found = {
+        each.name: access(each, "cloudhsm:DeleteHsm") for each in AwsAccountAccess(aws.client, FakeClock()).principals()
+    }
+    assert [found[f"role/{name}"] for name in denials] == [Access.CONDITIONAL, Access.YES, Access.YES]
+
+
+def test_an_event_rule_counts_once_it_has_a_target(aws):
+    events, records = aws.client("events"), AwsAccountRecords(aws.client)
+    events.put_rule(Name="hsm", EventPattern='{"source": ["aws.cloudhsm"]}')
+    assert records.watches() == ()
+    events.put_targets(Rule="hsm", Targets=[{"Id": "1", "Arn": "arn:aws:sns:eu-central-1:123456789012:pager"}])
+    assert [(each.name, len(each.operations)) for each in records.watches()] == [("hsm", 3)]
+
+
+def test_patterns_match_the_deletions_of_cloudhsm_alone():
+    assert matched_by_rule({"detail": {"eventName": [{"prefix": "DeleteH"}]}}) == {"DeleteHsm"}
+    assert matched_by_filter('{ $.eventName = "DeleteHsm" }') == {"DeleteHsm"}
+    assert not matched_by_rule({"source": ["aws.eks"], "detail": {"eventName": ["DeleteCluster"]}})
+    assert not matched_by_filter("{ $.eventSource = eks.amazonaws.com && $.eventName = DeleteCluster }")
+    assert not matched_by_rule({}) | matched_by_filter("ERROR")

@@ -24,10 +24,13 @@ def says(*, allows: bool = True, actions: tuple[str, ...] = ("*",), **more: obje
         ((says(actions=("cloudhsm:Describe*",)),), Access.NO),
         ((says(actions=(), not_actions=("iam:*",)),), Access.YES),
         ((says(actions=(), not_actions=("cloudhsm:*",)),), Access.NO),
-        ((says(has_condition=True),), Access.CONDITIONAL),
+        ((says(has_condition=True, guarded=True),), Access.CONDITIONAL),
+        ((says(has_condition=True),), Access.YES),
+        ((says(resources=("arn:aws:cloudhsm:*",)),), Access.YES),
         ((says(has_condition=True), says()), Access.YES),
         ((says(), says(allows=False, actions=("cloudhsm:*",))), Access.NO),
-        ((says(), says(allows=False, has_condition=True)), Access.CONDITIONAL),
+        ((says(), says(allows=False, has_condition=True, guarded=True)), Access.CONDITIONAL),
+        ((says(), says(allows=False, has_condition=True)), Access.YES),
         ((says(), says(allows=False, resources=("arn:aws:cloudhsm:*:*:cluster/cluster-a",))), Access.YES),
         ((says(resources=("arn:aws:s3:::*",)),), Access.NO),
         ((says(resources=("arn:aws:cloudhsm:*:1:cluster/cluster-a",)),), Access.YES),
@@ -48,3 +51,8 @@ def test_the_right_to_one_secret_is_no_right_to_all() -> None:
     app = Principal(name="role/app", statements=(one,))
     assert access(app, "secretsmanager:GetSecretValue", to_all=True) is Access.NO
     assert access(app, "secretsmanager:GetSecretValue") is Access.YES
+
+
+def test_a_wildcard_for_the_name_is_a_right_to_all_secrets():
+    app = Principal(name="role/app", statements=(says(resources=("arn:aws:secretsmanager:*:1:secret:*",)),))
+    assert access(app, "secretsmanager:GetSecretValue", to_all=True) is Access.YES

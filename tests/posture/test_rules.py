@@ -8,12 +8,16 @@ from datetime import date, timedelta
 from typing import Any
 
 import pytest
+from memory_account import FakeAccount
 from world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, seed_keys, three_hsms
 
-from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.errors import Denied
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.waiver import Waiver
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.client_level import ClientLevel
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.rules.lint import KeyRecords, LintOptions
 from hsmctl.key.rules.lint import judge as lint
@@ -26,21 +30,27 @@ from hsmctl.posture.rules.account import (
     PolicyStatement,
     Principal,
     RootUser,
+    SubnetSettings,
     Trail,
 )
+from hsmctl.posture.rules.estate import estate
+from hsmctl.posture.rules.estate_change import differences, not_compared
 from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, judge_account, judge_cluster
 from hsmctl.posture.rules.key_rules import KEY_RULES
 from hsmctl.posture.rules.observation import PostureOutcome, PostureSeverity
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
 
+TAGGED = replace(three_hsms(), tags={"Owner": "payments", "env": "prod"})
+GROUP = TAGGED.security_group
+RETAINED = Backup(backup_id="backup-1", state=BackupState.READY, cluster_id=CLUSTER, created=NOW, never_expires=True)
 SUBNETS = [f"subnet-{letter}" for letter in "abc"]
 
 
-def network(gateway: str = "local") -> Snapshot:
+def network(gateway: str = "local", ports=(2223, 2225)) -> Snapshot:
     """The subnets of the HSMs, with one route table."""
     rows = [
         {"SubnetId": name, "VpcId": "vpc-0a1b2c3d", "CidrBlock": f"10.0.{place}.0/24", "AvailabilityZoneId": "euc1-az1"}
@@ -53,7 +63,22 @@ def network(gateway: str = "local") -> Snapshot:
         "Associations": [{"Main": True, "RouteTableId": "rtb-1"}],
         "Routes": routes,
     }
-    return read_snapshot({"Subnets": rows, "RouteTables": [table]})
+    own = [{"IpProtocol": "tcp", "FromPort": ports[0], "ToPort": ports[1], "UserIdGroupPairs": [{"GroupId": GROUP}]}]
+    group = {"GroupId": GROUP, "IpPermissions": own, "IpPermissionsEgress": own}
+    return read_snapshot({"Subnets": rows, "RouteTables": [table], "SecurityGroups": [group]})
+
+
+def closed(**more):
+    return {"network": Ok(NetworkAccess(exposure=Exposure(opened=(), gaps=()), snapshot=network(**more)))}
+
+
+def client(level):
+    return Ok({"app1": Ok((ClientFinding(host="app1", component="cli", what="CA", level=level, says="its CA"),))})
+
+
+def logins(*numbers):
+    at = NOW - timedelta(hours=1)
+    return Ok({HSMS[0]: [AuditEntry(at=at, sequence=each, opcode="CN_LOGIN", code=0, response="") for each in numbers]})
 
 
 def admin(name: str, **more: str) -> HsmUser:
@@ -98,8 +123,9 @@ def keys(**changes: Any) -> Any:
 
 
 ALARM = MetricAlarm(name="sick", metric="HsmUnhealthy", dimensions={"ClusterId": CLUSTER}, notifies=True)
+CAPACITY = [replace(ALARM, metric=name) for name in ("HsmKeysTokenOccupied", "HsmSessionCount", "HsmUsersAvailable")]
 CLUSTER_WELL = ClusterFacts(
-    cluster=three_hsms(),
+    cluster=TAGGED,
     at=NOW,
     status=status(),
     policies=Ok(report()),
@@ -108,11 +134,25 @@ CLUSTER_WELL = ClusterFacts(
     sharing=Ok(BackupSharing(accounts={"backup-q2w3e4r5t6y": ()}, total=1)),
     customer_ca=Ok("/ca.pem"),
     audit_log=Ok(AuditLogGroup(hsm_ids=frozenset(HSMS), kept_days=None)),
-    alarms=Ok((ALARM,)),
+    alarms=Ok((ALARM, *CAPACITY)),
+    backups=Ok((RETAINED,)),
+    subnets=Ok(FakeAccount().subnets()),
+    flow_logs=Ok(frozenset(SUBNETS)),
+    api_endpoints=Ok(frozenset({TAGGED.vpc_id})),
+    clients=client(ClientLevel.OK),
+    audit_entries=logins(1, 2),
     keys=Ok(keys()),
 )
 OPERATOR = PolicyStatement(allows=True, actions=("cloudhsm:Describe*", "ec2:Describe*"))
-TRAIL = Trail(name="all", is_logging=True, has_management_events=True, is_validated=True, bucket="logs", kept_days=None)
+TRAIL = Trail(
+    name="all",
+    is_logging=True,
+    has_management_events=True,
+    is_validated=True,
+    bucket="logs",
+    kept_days=None,
+    kms_key="alias/logs",
+)
 ACCOUNT_WELL = AccountFacts(
     account=ACCOUNT,
     region=REGION,
@@ -122,6 +162,7 @@ ACCOUNT_WELL = AccountFacts(
     principals=Ok((Principal(name="role/ops", statements=(OPERATOR,)),)),
     host_roles=Ok({"i-0a1b2c3d": "arn:aws:iam::111122223333:instance-profile/app"}),
     trails=Ok((TRAIL,)),
+    watches=Ok(FakeAccount().watches()),
 )
 
 
@@ -143,21 +184,34 @@ BAD: Mapping[str, Mapping[str, Any]] = {
     "AV-05": sick(StatusTopic.KMS),
     "AV-06": sick(StatusTopic.REACH),
     "AV-07": sick(StatusTopic.OPERATION),
+    "AV-08": {"cluster": replace(TAGGED, hsms=TAGGED.hsms[:2])},
+    "AV-09": {"clients": client(ClientLevel.BAD)},
+    "AV-10": {"cluster": replace(TAGGED, state=ClusterState.UNINITIALIZED, hsms=(), created=NOW - timedelta(days=2))},
+    "AV-11": {"cluster": replace(TAGGED, tags={})},
     "BK-01": sick(StatusTopic.BACKUP),
-    "BK-02": {"cluster": replace(three_hsms(), backup_retention_days=7)},
+    "BK-02": {"cluster": replace(TAGGED, backup_retention_days=7)},
     "BK-03": {"copies": Ok(BackupCopies(copies=(copied(40),), unread={}))},
     "BK-04": {"sharing": Ok(BackupSharing(accounts={"backup-q2w3e4r5t6y": ("444455556666",)}, total=1))},
+    "BK-05": {"backups": Ok((RETAINED, replace(RETAINED, state=BackupState.PENDING_DELETION)))},
+    "BK-06": {"backups": Ok((replace(RETAINED, never_expires=False),))},
+    "BK-07": {"copies": Ok(BackupCopies(copies=(copied(3), copied(400)), unread={}))},
     "NW-01": {"network": Ok(opened())},
-    "NW-02": {"network": Ok(NetworkAccess(exposure=Exposure(opened=(), gaps=()), snapshot=network("igw-1")))},
+    "NW-02": closed(gateway="igw-1"),
+    "NW-03": closed(ports=(2223, 2223)),
+    "NW-04": closed(ports=(22, 2225)),
+    "NW-05": {"flow_logs": Ok(frozenset(SUBNETS[:2]))},
+    "NW-06": {"api_endpoints": Ok(frozenset())},
+    "NW-07": {"subnets": Ok(dict.fromkeys(SUBNETS, SubnetSettings(free_addresses=1, gives_public_addresses=False)))},
     "CR-01": sick(StatusTopic.CERTIFICATE),
     "CR-02": sick(StatusTopic.TYPE),
-    "CR-03": {"cluster": replace(three_hsms(), mode="NON_FIPS")},
+    "CR-03": {"cluster": replace(TAGGED, mode="NON_FIPS")},
     "CR-05": {"policies": Ok(report(enforcement="none"))},
     "US-01": {"policies": Ok(report(users=(admin("alice"),)))},
     "US-02": {"policies": Ok(report(values={"user": 0, "quorum": 2}))},
     "US-03": {"policies": Ok(report(users=(admin("alice"), admin("bob"))))},
     "US-04": {"policies": Ok(report(users=(*ADMINS, admin("dave", mfa=""))))},
     "US-05": {"policies": Ok(report(users=(*ADMINS, admin("dave", locked="true"))))},
+    "US-06": {"policies": Ok(report(users=(*ADMINS, admin("app", role="crypto-user"))))},
     "KY-01": {"keys": Ok(keys(attributes=frozenset({"token", "extractable", "wrap_with_trusted"})))},
     "IA-01": {"root": Ok(RootUser(has_mfa=False, has_access_keys=False))},
     "IA-02": {"users": Ok((IamUser(name="bob", has_password=True, has_mfa=False, keys_since=()),))},
@@ -168,17 +222,24 @@ BAD: Mapping[str, Mapping[str, Any]] = {
     "IA-05": {"principals": may("ec2:*")},
     "IA-06": {"principals": may("secretsmanager:Get*")},
     "IA-07": {"host_roles": Ok({"i-0a1b2c3d": ""})},
+    "IA-08": {"principals": may("cloudhsm:Put*")},
+    "IA-09": {"principals": may("cloudhsm:DeleteHsm", "cloudtrail:*")},
+    "IA-10": {"principals": Ok((Principal(name="user/alice", statements=(OPERATOR,)),))},
     "LG-01": {"trails": Ok((replace(TRAIL, is_logging=False),))},
     "LG-02": {"trails": Ok((replace(TRAIL, is_validated=False),))},
     "LG-03": {"trails": Ok((replace(TRAIL, kept_days=90),))},
     "LG-04": {"audit_log": Ok(AuditLogGroup(hsm_ids=frozenset(), kept_days=None))},
     "LG-05": {"audit_log": Ok(AuditLogGroup(hsm_ids=frozenset(HSMS), kept_days=90))},
-    "LG-06": {"alarms": Ok((replace(ALARM, notifies=False),))},
+    "LG-06": {"alarms": Ok((replace(ALARM, notifies=False), *CAPACITY))},
+    "LG-07": {"alarms": Ok((ALARM,))},
+    "LG-08": {"watches": Ok(())},
+    "LG-09": {"audit_entries": logins(1, 5)},
+    "LG-10": {"trails": Ok((replace(TRAIL, kms_key=""),))},
 }
 """For each rule, facts that break it; the rules for keys have their own tests beside `key lint`."""
 
 
-FOLLOWS = {"US-01": ("AV-03", "US-03"), "US-03": ("AV-03",), "US-05": ("AV-03",)}
+FOLLOWS = {"IA-09": ("IA-04",), "US-01": ("AV-03", "US-03"), "US-03": ("AV-03",), "US-05": ("AV-03",)}
 """Rules that the same facts break too: `sync check` also reports too few approvers and locked users."""
 
 
@@ -224,7 +285,7 @@ def test_what_could_not_be_read_about_a_cluster_is_unknown(name: str) -> None:
     assert outcomes(found, PostureOutcome.BROKEN) == set()
 
 
-@pytest.mark.parametrize("name", ["root", "users", "principals", "host_roles", "trails"])
+@pytest.mark.parametrize("name", ["root", "users", "principals", "host_roles", "trails", "watches"])
 def test_what_could_not_be_read_about_the_account_is_unknown(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("iam:X denied", "no policy", "have it allowed"))}
     found = results(denied)
@@ -262,3 +323,19 @@ def test_a_certificate_that_expires_soon_is_less_severe_than_an_expired_one() ->
 
     assert severity(StatusSeverity.CRITICAL) is PostureSeverity.HIGH
     assert severity(StatusSeverity.WARNING) is PostureSeverity.MEDIUM
+
+
+def test_a_single_hsm_is_not_in_two_zones():
+    assert results({"cluster": replace(TAGGED, hsms=TAGGED.hsms[:1])})["AV-02"].outcome is PostureOutcome.BROKEN
+
+
+def test_a_deleted_copy_is_no_copy():
+    gone = BackupCopies(copies=(replace(copied(3), state=BackupState.PENDING_DELETION),), unread={})
+    assert results({"copies": Ok(gone)})["BK-03"].outcome is PostureOutcome.BROKEN
+
+
+def test_users_behind_a_silent_client_host_have_not_been_removed():
+    silent = report(users=None, values=None, enforcement="", failures={EvidenceLevel.HOST: "app1 is down"})
+    old, new = (estate(ACCOUNT_WELL, [each]) for each in (CLUSTER_WELL, replace(CLUSTER_WELL, policies=Ok(silent))))
+    assert differences(old, new) == ()
+    assert f"user of {CLUSTER}: app1 is down" in not_compared(old, new)

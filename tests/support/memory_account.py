@@ -11,18 +11,21 @@ from sample_cluster import CLUSTER, HSMS, NOW
 from hsmctl.base.errors import HsmctlError
 from hsmctl.posture.rules.account import (
     AuditLogGroup,
+    EventWatch,
     IamUser,
     MetricAlarm,
     PolicyStatement,
     Principal,
     RootUser,
+    SubnetSettings,
     Trail,
 )
+from hsmctl.posture.rules.log_rules import DELETIONS
 
 
 @dataclass
 class FakeAccount:
-    """Implements AccountAccess and AccountRecords."""
+    """Implements AccountAccess, AccountRecords and VpcSettings."""
 
     root_user: RootUser = field(default_factory=lambda: RootUser(has_mfa=True, has_access_keys=False))
     people: tuple[IamUser, ...] = (
@@ -69,6 +72,19 @@ class FakeAccount:
 
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
         return AuditLogGroup(hsm_ids=frozenset(HSMS), kept_days=self.kept_days)
+
+    def watches(self):
+        return (EventWatch(name="deletions", operations=DELETIONS),)
+
+    def subnets(self):
+        return {
+            f"subnet-{letter}": SubnetSettings(free_addresses=250, gives_public_addresses=False) for letter in "abc"
+        }
+
+    def flow_logs(self):
+        return frozenset({"vpc-0a1b2c3d"})
+
+    api_endpoints = flow_logs
 
     def _check(self) -> None:
         if self.iam_error:

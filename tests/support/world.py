@@ -220,6 +220,7 @@ class World:
         vars(ports).update(customer_ca=estate.customer_ca, trail=self.trail, audit=self.audit)
         vars(ports).update(edits=FakeEdits(self.plane), grounds=FakeGrounds(), backups=FakeBackups(self.plane))
         vars(ports).update(account_access=self.account, account_records=self.account)
+        vars(ports).update(vpc_settings=self.account, iam_trail=self.trail)
         vars(ports).update(papers=WordPapers(), ceremonies=self.ceremonies)
         vars(ports).update(network=self.network, network_cache=NoCache())
         return ports

@@ -36,6 +36,7 @@ _TYPES: Mapping[str, str] = {
     "subnet-": "AWS::EC2::Subnet",
     "cks-": "AWS::KMS::CustomKeyStore",
 }
+_NAMED: Mapping[str, str] = {"roleName": "AWS::IAM::Role", "userName": "AWS::IAM::User"}
 
 
 class EventHistory:
@@ -165,6 +166,9 @@ def _parameters(call: Call) -> Record:
     if call.service == "ec2":
         form = parse_qsl(call.body.decode(errors="replace"))
         return {_camel(name): value[:_LONGEST] for name, value in form if name not in ("Action", "Version")}
+    if call.service == "iam":
+        form = parse_qsl(call.body.decode(errors="replace"))
+        return {_camel(name): value for name, value in form if _camel(name) in _NAMED}
     if call.service not in ("cloudhsm", "kms"):
         return {}
     try:
@@ -217,7 +221,8 @@ def _resources(record: Record) -> list[tuple[str, str]]:
     """The types and ids of the resources in a record."""
     told = {**(record["requestParameters"] or {}), **(record.get("responseElements") or {})}
     texts = dict.fromkeys(_texts(told))
-    return [(kind, text) for text in texts for prefix, kind in _TYPES.items() if text.startswith(prefix)]
+    named = [(kind, told[name]) for name, kind in _NAMED.items() if name in told]
+    return named + [(kind, text) for text in texts for prefix, kind in _TYPES.items() if text.startswith(prefix)]
 
 
 def _texts(value: object) -> Iterator[str]:

@@ -28,7 +28,7 @@ from hsmctl.posture.rules.estate_change import (
     differences,
     not_compared,
     values_text,
-    with_culprits,
+    with_authors,
 )
 from hsmctl.posture.rules.observation import PostureSeverity
 
@@ -98,7 +98,7 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
 
     Exit code 1: a change of severity medium or higher. 6: something could not be compared.
     """
-    from hsmctl.posture.culprits import culprits
+    from hsmctl.posture.authors import authors, iam_authors
     from hsmctl.posture.io.snapshot_files import read_snapshot
 
     before = read_snapshot(old or _stored_baseline(session))
@@ -108,8 +108,9 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
     changes, unread = differences(before, after), tuple[str, ...]()
     if changes and new is None:
         clusters = dict.fromkeys(each.scope for each in changes if each.scope != after.account)
-        who, unread = culprits(changes, clusters, session.hsmctl.timeline, before.at, after.at)
-        changes = with_culprits(changes, who)
+        who, unread = authors(changes, clusters, session.hsmctl.timeline, before.at, after.at)
+        in_iam, unread_iam = iam_authors(changes, session.hsmctl.ports.iam_trail, before.at, after.at)
+        changes, unread = with_authors(changes, {**who, **in_iam}), (*unread, *unread_iam)
     shown = PostureDiff(
         since=before.at, until=after.at, changes=changes, not_compared=not_compared(before, after), unread=unread
     )

@@ -20,6 +20,7 @@ _OF_SERVICES = "/aws-service-role/"
 _ROOT = "<root_account>"
 _REPORT_TRIES = 20
 _KINDS = ["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"]
+_ABOUT_CALLER = ("aws:multifactorauthage", "aws:sourceip", "aws:sourcevpc", "aws:vpcsourceip", "aws:sourceidentity")
 
 Policies = Mapping[str, tuple[PolicyStatement, ...]]
 
@@ -86,6 +87,13 @@ class AwsAccountAccess:
         return self._new_client("iam")
 
 
+def iam_region(region: str) -> str:
+    """The region of the same partition that has IAM's events."""
+    if region.startswith("us-gov-"):
+        return "us-gov-west-1"
+    return "cn-north-1" if region.startswith("cn-") else "us-east-1"
+
+
 def _user(row: Mapping[str, str]) -> IamUser:
     """A row of the credential report (IAM user guide, credential reports)."""
     since = [row[f"access_key_{each}_last_rotated"] for each in (1, 2) if row[f"access_key_{each}_active"] == "true"]
@@ -115,7 +123,7 @@ def _principals(found: Mapping[str, list[dict[str, Any]]]) -> Iterator[Principal
 def _principal(
     name: str, row: Mapping[str, Any], statements: tuple[PolicyStatement, ...], managed: Policies
 ) -> Principal:
-    """The principal; a boundary whose policy is not in the answer allows nothing that we know of."""
+    """The principal; a boundary whose policy is not in the answer is taken to limit nothing."""
     boundary = row.get("PermissionsBoundary", {}).get("PermissionsBoundaryArn")
     limit = None if boundary is None else managed.get(boundary, statements)
     return Principal(name=name, statements=statements, boundary=limit)
@@ -143,7 +151,26 @@ def _statements(document: Mapping[str, Any]) -> Iterator[PolicyStatement]:
             not_actions=tuple(_listed(raw.get("NotAction", ()))),
             resources=tuple(_listed(raw.get("Resource", ()))),
             has_condition=bool(raw.get("Condition")),
+            guarded=any(_is_guard(raw, *each) for each in _conditions(raw)),
         )
+
+
+def _conditions(statement: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
+    """Operator, key and values of each condition, in lower case."""
+    for operator, keys in statement.get("Condition", {}).items():
+        yield from ((operator.lower(), key.lower(), str(values).lower()) for key, values in keys.items())
+
+
+def _is_guard(statement: Mapping[str, Any], operator: str, key: str, values: str) -> bool:
+    """Whether the condition stops a stolen session or access key.
+
+    Requests with an access key lack the MFA key altogether, so a denial needs IfExists, and a grant must not have it.
+    """
+    if key != "aws:multifactorauthpresent":
+        return key.startswith(_ABOUT_CALLER)
+    if statement.get("Effect") == "Allow":
+        return operator == "bool" and "false" not in values
+    return operator == "boolifexists" and "false" in values
 
 
 def _listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - IAM writes one value or a list

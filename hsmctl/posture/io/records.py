@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
-from threading import Lock
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.cluster.io.metrics import NAMESPACE
-from hsmctl.posture.rules.account import AuditLogGroup, MetricAlarm, Trail
+from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, Trail
+from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rule
 
 _PREFIX = "/aws/cloudhsm/"
 
@@ -22,8 +23,6 @@ class AwsAccountRecords:
     def __init__(self, client: Callable[[str], Any]) -> None:
         """`client` makes a client of a service; no request is sent yet."""
         self._new_client = client
-        self._reading = Lock()
-        """Held while the log groups of all clusters are read, which happens once."""
 
     def trails(self) -> tuple[Trail, ...]:
         """The trails that cover the region, also those of other regions and of the organization."""
@@ -47,6 +46,7 @@ class AwsAccountRecords:
             bucket=bucket,
             kept_days=kept_days,
             unread=unread,
+            kms_key=raw.get("KmsKeyId", ""),
         )
 
     def _kept(self, bucket: str) -> tuple[int | None, str]:
@@ -70,18 +70,27 @@ class AwsAccountRecords:
             found = pages(self._new_client("cloudwatch").describe_alarms, AlarmTypes=["MetricAlarm"])
             return tuple(each for page in found for raw in page.get("MetricAlarms", ()) for each in _alarms(raw))
 
-    def _read_audit_logs(self) -> Mapping[str, int | None]:
-        """The days that each cluster's audit log is kept, None if forever, by the cluster's id."""
-        found: dict[str, int | None] = {}
-        asked: dict[str, Any] = {"logGroupNamePrefix": _PREFIX}
-        with translated("logs:DescribeLogGroups"):
-            while True:
-                page = self._logs.describe_log_groups(**asked)
-                for raw in page["logGroups"]:
-                    found[raw["logGroupName"].removeprefix(_PREFIX)] = raw.get("retentionInDays")
-                if not page.get("nextToken"):
-                    return found
-                asked["nextToken"] = page["nextToken"]
+    def watches(self) -> tuple[EventWatch, ...]:
+        """The EventBridge rules with a target, and the metric filters, that match deletions in CloudHSM."""
+        with translated("logs:DescribeMetricFilters"):
+            rows = [
+                row for page in pages(self._logs.describe_metric_filters, "nextToken") for row in page["metricFilters"]
+            ]
+        filters = (
+            EventWatch(name=row["filterName"], operations=matched_by_filter(row.get("filterPattern", "")))
+            for row in rows
+        )
+        return (*self._event_rules(), *(each for each in filters if each.operations))
+
+    def _event_rules(self) -> Iterator[EventWatch]:
+        events = self._new_client("events")
+        with translated("events:ListRules"):
+            rows = [row for page in pages(events.list_rules) for row in page["Rules"] if row.get("State") != "DISABLED"]
+        for row in rows:
+            operations = matched_by_rule(json.loads(row.get("EventPattern") or "{}"))
+            with translated("events:ListTargetsByRule"):
+                if operations and events.list_targets_by_rule(Rule=row["Name"])["Targets"]:
+                    yield EventWatch(name=row["Name"], operations=operations)
 
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
         """The audit log of a cluster.
@@ -89,29 +98,19 @@ class AwsAccountRecords:
         Raises:
             Conflict: there is none.
         """
-        with self._reading:
-            known = self._audit_logs
-        if cluster_id not in known:
+        name = f"{_PREFIX}{cluster_id}"
+        with translated("logs:DescribeLogGroups"):
+            groups = self._logs.describe_log_groups(logGroupNamePrefix=name)["logGroups"]
+        if not groups or groups[0]["logGroupName"] != name:
             raise Conflict(
-                f"no log group {_PREFIX}{cluster_id}",
+                f"no log group {name}",
                 "CloudHSM has not delivered audit logs for this cluster",
                 "aws iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com",
             )
-        return AuditLogGroup(hsm_ids=frozenset(self._streams(cluster_id)), kept_days=known[cluster_id])
-
-    def _streams(self, cluster_id: str) -> Iterator[str]:
-        asked: dict[str, Any] = {"logGroupName": f"{_PREFIX}{cluster_id}"}
         with translated("logs:DescribeLogStreams"):
-            while True:
-                page = self._logs.describe_log_streams(**asked)
-                yield from (raw["logStreamName"] for raw in page["logStreams"])
-                if not page.get("nextToken"):
-                    return
-                asked["nextToken"] = page["nextToken"]
-
-    @cached_property
-    def _audit_logs(self) -> Mapping[str, int | None]:
-        return self._read_audit_logs()
+            found = pages(self._logs.describe_log_streams, "nextToken", logGroupName=name)
+            streams = frozenset(row["logStreamName"] for page in found for row in page["logStreams"])
+        return AuditLogGroup(hsm_ids=streams, kept_days=groups[0].get("retentionInDays"))
 
     @cached_property
     def _logs(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
@@ -129,8 +128,11 @@ def _records_management(selectors: Mapping[str, Any]) -> bool:
         return True
     if any(each.get("IncludeManagementEvents", True) and each.get("ReadWriteType") != "ReadOnly" for each in plain):
         return True
-    fields = [field for each in selectors.get("AdvancedEventSelectors") or () for field in each["FieldSelectors"]]
-    return any(field["Field"] == "eventCategory" and "Management" in field.get("Equals", ()) for field in fields)
+    for selector in selectors.get("AdvancedEventSelectors") or ():
+        equals = {field["Field"]: field.get("Equals", ()) for field in selector["FieldSelectors"]}
+        if "Management" in equals.get("eventCategory", ()) and "true" not in equals.get("readOnly", ()):
+            return True
+    return False
 
 
 def _alarms(raw: Mapping[str, Any]) -> Iterator[MetricAlarm]:

@@ -36,6 +36,8 @@ class PolicyStatement:
     resources: tuple[str, ...] = ("*",)
     """Empty if the statement names the resources that it does not cover."""
     has_condition: bool = False
+    guarded: bool = False
+    """Whether its condition is about the caller, such as MFA; one about the region or TLS stops no stolen session."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +64,8 @@ class Trail:
     """The days after which the bucket's life cycle deletes files; None if it never does."""
     unread: str = ""
     """Why the life cycle is unknown."""
+    kms_key: str = ""
+    """The key that encrypts its files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,3 +87,20 @@ class AuditLogGroup:
     """The HSMs with a stream."""
     kept_days: int | None
     """None if it is kept forever."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EventWatch:
+    """An EventBridge rule or a metric filter that matches calls to CloudHSM."""
+
+    name: str
+    operations: frozenset[str]
+    """The deletions that it matches."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SubnetSettings:
+    """What matters about a subnet besides its routes."""
+
+    free_addresses: int
+    gives_public_addresses: bool

@@ -5,13 +5,13 @@ from __future__ import annotations
 from hsmctl.posture.rules.observation import PostureSeverity
 from hsmctl.posture.rules.rule import rule
 
-_CRITICAL, _HIGH, _MEDIUM, _ = PostureSeverity
+_CRITICAL, _HIGH, _MEDIUM, _LOW = PostureSeverity
 _IAM = (
     rule(
         "IA-01",
         _CRITICAL,
         "the account's root user has MFA and no access keys",
-        "whoever gets its password or key can delete every cluster and backup",
+        "anyone with its password or key can delete every cluster and backup",
         "sign in as root: IAM, Security credentials",
         "CIS AWS 2.3 and 2.4 (v6.0); AWS FSBP IAM.4, IAM.9",
     ),
@@ -27,7 +27,7 @@ _IAM = (
         "IA-03",
         _MEDIUM,
         "access keys are not older than 90 days",
-        "old keys lie in files and backups; roles need none",
+        "old keys remain in files and backups; roles need none",
         "use a role or IAM Identity Center, then: aws iam delete-access-key",
         "CIS AWS 2.13 (v6.0); AWS FSBP IAM.3",
     ),
@@ -62,6 +62,30 @@ _IAM = (
         "they need access keys in files to read the cluster's addresses",
         "aws ec2 associate-iam-instance-profile --instance-id ID --iam-instance-profile Name=NAME",
         "NIST SP 800-53 IA-5; AWS FSBP IAM.3",
+    ),
+    rule(
+        "IA-08",
+        _HIGH,
+        "nobody can initialize or modify clusters, or share backups, without a condition such as MFA",
+        "one stolen session is enough to shorten the retention or give a backup away",
+        "limit these actions to a role that people assume with MFA",
+        "NIST SP 800-53 AC-3, CM-5",
+    ),
+    rule(
+        "IA-09",
+        _MEDIUM,
+        "nobody can delete both HSMs and logs without a condition such as MFA",
+        "the record of a deletion can be deleted too",
+        "give these rights to different roles",
+        "NIST SP 800-53 AC-5",
+    ),
+    rule(
+        "IA-10",
+        _MEDIUM,
+        "CloudHSM is used through roles, not with access keys of users",
+        "an access key works from anywhere until it is deleted",
+        "use a role or IAM Identity Center, then: aws iam delete-access-key",
+        "NIST SP 800-53 IA-5",
     ),
 )
 _LOGS = (
@@ -115,6 +139,42 @@ _LOGS = (
         "--dimensions Name=ClusterId,Value=CLUSTER --statistic Maximum --period 300 --evaluation-periods 1 "
         "--threshold 1 --comparison-operator GreaterThanOrEqualToThreshold --alarm-actions TOPIC",
         "CloudHSM user guide, CloudWatch metrics; NIST SP 800-53 SI-4(5)",
+    ),
+    rule(
+        "LG-07",
+        _MEDIUM,
+        "alarms watch the numbers of keys, sessions and users",
+        "a limit is noticed only when requests fail",
+        "aws cloudwatch put-metric-alarm --alarm-name NAME --namespace AWS/CloudHSM --metric-name METRIC "
+        "--dimensions Name=ClusterId,Value=CLUSTER --statistic Maximum --period 300 --evaluation-periods 1 "
+        "--threshold NUMBER --comparison-operator OPERATOR --alarm-actions TOPIC",
+        "CloudHSM user guide, best practices for monitoring",
+    ),
+    rule(
+        "LG-08",
+        _MEDIUM,
+        "the deletion of a cluster, HSM or backup is reported",
+        "a deleted backup can be restored for 7 days only",
+        "aws events put-rule --name cloudhsm-deletions --event-pattern "
+        """'{"source":["aws.cloudhsm"],"detail":{"eventName":["DeleteBackup","DeleteCluster","DeleteHsm"]}}'; """
+        "aws events put-targets --rule cloudhsm-deletions --targets Id=1,Arn=TOPIC",
+        "NIST SP 800-53 AU-6(1), SI-4(5)",
+    ),
+    rule(
+        "LG-09",
+        _HIGH,
+        "the audit logs of the last 24 hours have no gaps, no zeroize and fewer than 5 failed logins",
+        "each can be the sign of an attack",
+        "hsmctl timeline CLUSTER",
+        "CloudHSM user guide, audit logs; NIST SP 800-53 AU-6, AU-9",
+    ),
+    rule(
+        "LG-10",
+        _LOW,
+        "the trail's files are encrypted with a KMS key",
+        "access to the bucket is enough to read them",
+        "aws cloudtrail update-trail --name NAME --kms-key-id KEY",
+        "AWS FSBP CloudTrail.2",
     ),
 )
 

@@ -1,4 +1,4 @@
-"""The rules about clusters: what is required, why, how to fix it, and the source of the requirement."""
+"""The rules about availability and backups: what is required, why, how to fix it, and its source."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _AVAILABILITY = (
         _HIGH,
         "HSMs are in at least two zones",
         "if the only zone fails, no key can be used",
-        "hsmctl hsm add CLUSTER --zone ZONE",
+        "hsmctl hsm add CLUSTER",
         "CloudHSM user guide, best practices for cluster management; NIST SP 800-53 CP-6",
     ),
     rule(
@@ -63,6 +63,38 @@ _AVAILABILITY = (
         "hsmctl operation list",
         "NIST SP 800-53 CM-3",
     ),
+    rule(
+        "AV-08",
+        _MEDIUM,
+        "two HSMs remain if any one zone fails",
+        "clients use a key only while two HSMs have it",
+        "hsmctl hsm add CLUSTER",
+        "CloudHSM user guide, best practices for cluster management",
+    ),
+    rule(
+        "AV-09",
+        _HIGH,
+        "client hosts have a supported SDK, the right addresses and CA, and safe settings",
+        "a client may fail after its next start, or use a key that only one HSM has",
+        "hsmctl client check --cluster CLUSTER",
+        "CloudHSM user guide, best practices for application integration; NIST SP 800-53 CM-6, SI-2",
+    ),
+    rule(
+        "AV-10",
+        _HIGH,
+        "a new cluster is initialized within a day",
+        "anyone who may call InitializeCluster can become its owner",
+        "hsmctl cluster init run CLUSTER",
+        "NIST SP 800-53 IA-5",
+    ),
+    rule(
+        "AV-11",
+        _LOW,
+        "tags name the cluster's owner and environment",
+        "in an incident it is unclear whom to call",
+        "hsmctl cluster tag CLUSTER owner=NAME environment=NAME",
+        "NIST SP 800-53 CM-8",
+    ),
 )
 _BACKUP = (
     rule(
@@ -97,108 +129,30 @@ _BACKUP = (
         "hsmctl backup unshare BACKUP --with ACCOUNT",
         "CloudHSM user guide, sharing backups; NIST SP 800-53 AC-3",
     ),
-)
-_NETWORK = (
     rule(
-        "NW-01",
-        _CRITICAL,
-        "only registered clients can reach the HSMs",
-        "anyone who reaches the ports can try to log in, and can zeroize an HSM that is not activated",
-        "hsmctl net exposure CLUSTER",
-        "CloudHSM user guide, security groups; NIST SP 800-53 SC-7; PCI DSS 1.3",
-    ),
-    rule(
-        "NW-02",
+        "BK-05",
         _HIGH,
-        "HSMs are in subnets without a route to the internet",
-        "a wrong rule in a security group would be enough to expose the HSMs",
-        "aws ec2 describe-route-tables",
-        "CloudHSM user guide, best practices for cluster management; AWS FSBP EC2.15",
-    ),
-)
-_CRYPTOGRAPHY = (
-    rule(
-        "CR-01",
-        _HIGH,
-        "no certificate of the cluster expires within 30 days",
-        "clients refuse the connection; a cluster's own certificates cannot be replaced",
-        "hsmctl cluster show CLUSTER -o wide",
-        "NIST SP 800-53 SC-12, SC-17",
+        "no backup is deleted before the end of its retention period",
+        "after 7 days it cannot be restored",
+        "hsmctl backup restore BACKUP",
+        "CloudHSM user guide, backups; NIST SP 800-53 CP-9",
     ),
     rule(
-        "CR-02",
-        _CRITICAL,
-        "AWS supports the type of the HSMs, and no migration waits for a decision",
-        "AWS ends the support of old types and migrates them itself",
-        "hsmctl cluster modify CLUSTER --type hsm2m.medium",
-        "CloudHSM user guide, deprecations; NIST SP 800-53 SA-22",
+        "BK-06",
+        _LOW,
+        "one backup never expires",
+        "a key that was deleted before the retention period cannot be recovered",
+        "hsmctl backup retain BACKUP",
+        "CloudHSM user guide, backup retention",
     ),
     rule(
-        "CR-03",
-        _HIGH,
-        "the cluster runs in FIPS mode",
-        "the FIPS 140-3 certificate does not cover other clusters",
-        "create a new cluster in FIPS mode, and copy the keys: the mode cannot be changed",
-        "CloudHSM user guide, FIPS validation; NIST SP 800-53 SC-13",
-    ),
-    rule(
-        "CR-04",
-        _HIGH,
-        "the certificate of the customer CA is kept",
-        "without it no new client can check that it talks to your HSMs",
-        "set customer_ca in the configuration: hsmctl help configuration",
-        "CloudHSM user guide, initialize a cluster",
-    ),
-    rule(
-        "CR-05",
-        _MEDIUM,
-        "clients need a certificate to connect (mTLS)",
-        "a stolen password is enough to use keys from any host that reaches the HSMs",
-        "hsmctl mtls status CLUSTER",
-        "CloudHSM user guide, mutual TLS; NIST SP 800-53 IA-3",
-    ),
-)
-_USERS = (
-    rule(
-        "US-01",
-        _HIGH,
-        "there are at least two admins",
-        "if the only admin is locked or lost, nobody can manage users, and AWS cannot help",
-        "hsmctl user create NAME --role admin --cluster CLUSTER",
-        "CloudHSM user guide, best practices for HSM users",
-    ),
-    rule(
-        "US-02",
-        _HIGH,
-        "changes of users and of quorum values need the approval of at least two admins",
-        "one person alone can create users and reset passwords",
-        "hsmctl quorum set user 2",
-        "CloudHSM user guide, quorum authentication; PCI DSS 3.7.6; NIST SP 800-53 AC-5",
-    ),
-    rule(
-        "US-03",
-        _HIGH,
-        "there is at least one approver more than the largest quorum value",
-        "if one approver is lost, no change of users is possible again",
-        "hsmctl quorum register NAME --cluster CLUSTER",
-        "CloudHSM user guide, best practices for HSM users",
-    ),
-    rule(
-        "US-04",
-        _HIGH,
-        "admins log in with a second factor",
-        "a stolen password is enough to manage all users",
-        "hsmctl user mfa enrol NAME --key FILE",
-        "CloudHSM user guide, MFA for users; NIST SP 800-53 IA-2(1); PCI DSS 8.4",
-    ),
-    rule(
-        "US-05",
-        _MEDIUM,
-        "no user is locked",
-        "somebody guessed passwords, or a program has a wrong one",
-        "hsmctl user unlock NAME",
-        "NIST SP 800-53 AC-2(3), AC-7",
+        "BK-07",
+        _LOW,
+        "no copy in another region is older than the longest retention period",
+        "copies never expire, and still contain keys that were deleted",
+        "hsmctl --region REGION backup list",
+        "NIST SP 800-57 part 1, 8.3.4",
     ),
 )
 
-CLUSTER_RULES = (*_AVAILABILITY, *_BACKUP, *_NETWORK, *_CRYPTOGRAPHY, *_USERS)
+CLUSTER_RULES = (*_AVAILABILITY, *_BACKUP)

@@ -1,26 +1,26 @@
-"""Checks of the rules about a cluster: availability, backups, network, certificates and compliance.
+"""Checks of the rules about a cluster: availability, client hosts, certificates and compliance.
 
-What `status`, `net exposure` and `key lint` have judged is taken over, not judged again.
+What `status`, `sync check` and `client check` have judged is taken over, not judged again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from datetime import timedelta
 
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Failed, Ok
-from hsmctl.net.rules.route import TargetKind
-from hsmctl.posture.rules.facts import BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, or_kept, unknown
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.client_level import ClientLevel
+from hsmctl.posture.rules.facts import ClusterFacts
+from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
-LEAST_RETENTION = 90
-"""Days; also CloudHSM's default."""
-OLDEST_COPY = timedelta(days=30)
 _OUTCOMES = {
     StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
     StatusSeverity.WARNING: PostureOutcome.BROKEN,
@@ -33,7 +33,9 @@ FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical si
 _FIPS = "FIPS 140-3 certificate #4703"
 
 
-def from_status(*topics: StatusTopic, quiet: str) -> Callable[[ClusterStatus, ClusterFacts], Iterator[Observation]]:
+def from_status(
+    *topics: StatusTopic, quiet: Observation
+) -> Callable[[ClusterStatus, ClusterFacts], Iterator[Observation]]:
     """A check that takes over what `status` found about these topics; `quiet` is what no finding means."""
 
     def check(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
@@ -50,7 +52,7 @@ def from_status(*topics: StatusTopic, quiet: str) -> Callable[[ClusterStatus, Cl
             for each in status.findings
             if each.topic in topics
         )
-        return or_kept(found, quiet)
+        return iter(tuple(found) or (quiet,))
 
     return check
 
@@ -68,83 +70,14 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
         )
         for each in report.findings
     )
-    counts = from_status(StatusTopic.KEYS, StatusTopic.USERS, quiet="AWS has no counts of keys and users")
+    counts = from_status(
+        StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS has no counts of keys and users")
+    )
     if isinstance(facts.status, Failed):
         counted = iter((unknown(str(facts.status.error)),))
     else:
         counted = counts(facts.status.value, facts)
     return or_kept((*reported, *counted), report.scope)
-
-
-def retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
-    """BK-02."""
-    days = cluster.backup_retention_days
-    if days is None:
-        yield unknown("AWS does not say how long backups are kept")
-    elif days < LEAST_RETENTION:
-        yield broken(f"backups are deleted after {days} days")
-    else:
-        yield kept(f"backups are kept for {days} days")
-
-
-def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
-    """BK-03: one region with a recent copy is enough."""
-    mine = [each for each in found.copies if each.source_cluster == facts.cluster.cluster_id and each.created]
-    newest = max(mine, key=lambda each: each.created or facts.at, default=None)
-    if newest is not None and newest.created is not None and facts.at - newest.created <= OLDEST_COPY:
-        yield kept(f"{newest.backup_id} is a copy of a backup from {newest.created:%Y-%m-%d}")
-    elif found.unread:
-        yield unknown(f"not all regions could be read: {', '.join(found.unread)}", fix="hsmctl iam policy auditor")
-    else:
-        says = (
-            f"the newest copy is of a backup from {newest.created:%Y-%m-%d}" if newest else "no other region has a copy"
-        )
-        newer = next(iter(facts.sharing.value.accounts), "") if isinstance(facts.sharing, Ok) else ""
-        yield broken(says, fix=f"hsmctl backup copy {newer} --to REGION" if newer else "")
-
-
-def sharing(found: BackupSharing, _: ClusterFacts) -> Iterator[Observation]:
-    """BK-04."""
-    shared = (
-        broken(
-            f"{backup} is shared with {account}",
-            about=account,
-            fix=f"hsmctl backup unshare {backup} --with {account}",
-        )
-        for backup, accounts in found.accounts.items()
-        for account in accounts
-    )
-    scope = (
-        f"the newest {len(found.accounts)} of {found.total} backups are" if found.accounts else "there are no backups"
-    )
-    return or_kept(shared, f"{scope} shared with no other account" if found.accounts else scope)
-
-
-def exposure(found: NetworkAccess, _: ClusterFacts) -> Iterator[Observation]:
-    """NW-01."""
-    for each in found.exposure.opened:
-        says = f"{each.source.name} can reach {', '.join(dict.fromkeys(hsm for hsm, _ in each.reaches))}"
-        if each.sure:
-            yield broken(says, about=each.source.name)
-        else:
-            yield unknown(f"{each.source.name} may reach the HSMs: a part of its path is unknown", each.source.name)
-    for gap in found.exposure.gaps:
-        yield unknown(f"{gap.code}: {gap.sentence}", about=gap.code)
-    if not found.exposure.opened and not found.exposure.gaps:
-        yield kept("security groups, ACLs and routes let only registered clients through")
-
-
-def internet_routes(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-02."""
-    for subnet_id in dict.fromkeys(hsm.subnet_id for hsm in facts.cluster.hsms if hsm.subnet_id):
-        subnet = found.snapshot.subnets.get(subnet_id)
-        table = found.snapshot.table_of(subnet) if subnet else None
-        if table is None:
-            yield unknown(f"the route table of {subnet_id} could not be read", about=subnet_id)
-        elif any(route.kind is TargetKind.INTERNET for route in table.routes):
-            yield broken(f"{subnet_id} has a route to the internet in {table.id}", about=subnet_id)
-        else:
-            yield kept(f"{subnet_id} has no route to the internet")
 
 
 def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
@@ -162,3 +95,61 @@ def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
 def customer_ca(place: str, _: ClusterFacts) -> Iterator[Observation]:
     """CR-04."""
     yield kept(f"it issued the cluster's certificate: {place}")
+
+
+def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+    """AV-02; `status` reports a single HSM as that, and not as a single zone."""
+    active = facts.cluster.active_hsms
+    quiet = not_applicable("the cluster is not in use")
+    if len(active) == 1 and facts.cluster.state is ClusterState.ACTIVE:
+        quiet = broken(f"the only active HSM is in {active[0].zone}")
+    return from_status(StatusTopic.ZONES, quiet=quiet)(status, facts)
+
+
+def zone_loss(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+    """AV-08."""
+    for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
+        left = len(cluster.active_hsms) - lost
+        says = f"without {zone}, {left} of {len(cluster.active_hsms)} active HSMs would remain"
+        yield kept(says) if left > 1 else broken(says, zone)
+
+
+def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:
+    """AV-09."""
+    if not hosts:
+        yield not_applicable("the context names no client host")
+    for host, outcome in hosts.items():
+        if isinstance(outcome, Failed):
+            yield unknown(str(outcome.error), host, outcome.error.hint)
+        elif {each.what for each in outcome.value} & {"cluster", "addresses"} == {"cluster"}:
+            yield not_applicable(f"{host} is a client of another cluster")
+        else:
+            found = (_of_client(each) for each in outcome.value if each.level is not ClientLevel.OK)
+            yield from or_kept(found, f"{host} passes all {len(outcome.value)} checks")
+
+
+def _of_client(found: ClientFinding) -> Observation:
+    says = f"{found.host}, {found.component}, {found.what}: {found.says}"
+    return replace(broken(says, found.host, found.fix), mild=found.level is ClientLevel.WARN)
+
+
+def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+    """AV-10."""
+    if cluster.state is not ClusterState.UNINITIALIZED:
+        yield kept(f"the cluster is {cluster.state.replace('_', ' ')}")
+    elif cluster.created is None:
+        yield unknown("AWS does not say when the cluster was created")
+    else:
+        says = f"not initialized since {cluster.created:%Y-%m-%d}"
+        yield broken(says) if facts.at - cluster.created > timedelta(days=1) else kept(says)
+
+
+def tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+    """AV-11."""
+    names = {name.lower() for name, value in cluster.tags.items() if value}
+    missing = (
+        broken(f"no tag {wanted[0]}", wanted[0], f"hsmctl cluster tag {cluster.cluster_id} {wanted[0]}=NAME")
+        for wanted in (("owner", "team"), ("environment", "env", "stage"))
+        if names.isdisjoint(wanted)
+    )
+    return or_kept(missing, f"tags: {', '.join(cluster.tags)}")

@@ -16,12 +16,13 @@ from hsmctl.aws.metric_values import KeyStore
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.net.rules.security_group import Permission
 from hsmctl.posture.rules.account import MetricAlarm, Principal, Trail
-from hsmctl.posture.rules.account_rules import DESTRUCTIVE, OPENING, SECRETS
+from hsmctl.posture.rules.account_rules import CHANGING, DESTRUCTIVE, OPENING, SECRETS
 from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.iam_access import Access, access
+from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
-WATCHED = (*DESTRUCTIVE, "cloudhsm:ModifyCluster", "cloudhsm:PutResourcePolicy", *OPENING, *SECRETS)
+WATCHED = (*DESTRUCTIVE, *CHANGING, *OPENING, *SECRETS)
 """The actions whose permission is part of a snapshot."""
 
 
@@ -34,6 +35,7 @@ class EstateKind(StrEnum):
     APPROVALS = "approvals"
     MTLS = "mTLS"
     BACKUPS = "backups"
+    BACKUP = "backup"
     NETWORK_RULE = "network rule"
     KEY_STORE = "KMS key store"
     PRINCIPAL = "IAM principal"
@@ -121,6 +123,19 @@ class _Part:
             fact = getattr(self.facts, source.fact)
             if isinstance(fact, Failed):
                 yield from (UnreadKind(kind=kind.value, scope=self.scope, why=str(fact.error)) for kind in source.kinds)
+            elif isinstance(fact, Ok) and isinstance(fact.value, CoverageReport):
+                yield from _unread_policies(fact.value.evidence, self.scope)
+
+
+def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKind]:
+    """What the client host did not report."""
+    parts = {
+        EstateKind.USER: evidence.users,
+        EstateKind.APPROVALS: evidence.values,
+        EstateKind.MTLS: evidence.enforcement or None,
+    }
+    if why := evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN):
+        yield from (UnreadKind(kind=kind.value, scope=scope, why=why) for kind, read in parts.items() if read is None)
 
 
 def _cluster(cluster: Cluster) -> _Found:
@@ -132,6 +147,7 @@ def _cluster(cluster: Cluster) -> _Found:
         "backup retention": cluster.backup_retention_days,
         "security group": cluster.security_group,
         "subnets": ", ".join(sorted(cluster.subnets.values())),
+        **{f"tag {name}": value for name, value in cluster.tags.items() if name != "Name"},
     }
     yield EstateKind.CLUSTER, cluster.cluster_id, known
     for hsm in cluster.hsms:
@@ -154,6 +170,8 @@ def _policies(report: CoverageReport) -> _Found:
 def _backups(found: BackupSharing) -> _Found:
     accounts = sorted({account for shared in found.accounts.values() for account in shared})
     yield EstateKind.BACKUPS, "backups", {"shared with": ", ".join(accounts) or "nobody"}
+    for backup in found.marked:
+        yield EstateKind.BACKUP, backup.backup_id, {"state": backup.state, "never expires": backup.never_expires}
 
 
 def _network(found: NetworkAccess) -> _Found:
@@ -206,7 +224,7 @@ _OF_ACCOUNT = (
 _OF_CLUSTERS = (
     _Source("cluster", (EstateKind.CLUSTER, EstateKind.HSM), _cluster),
     _Source("policies", (EstateKind.USER, EstateKind.APPROVALS, EstateKind.MTLS), _policies),
-    _Source("sharing", (EstateKind.BACKUPS,), _backups),
+    _Source("sharing", (EstateKind.BACKUPS, EstateKind.BACKUP), _backups),
     _Source("network", (EstateKind.NETWORK_RULE,), _network),
 )
 FACTS = frozenset(source.fact for source in (*_OF_ACCOUNT, *_OF_CLUSTERS))

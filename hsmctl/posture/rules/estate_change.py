@@ -65,7 +65,7 @@ def not_compared(old: Estate, new: Estate) -> tuple[str, ...]:
     return tuple(dict.fromkeys(f"{each.kind} of {each.scope}: {each.why}" for each in (*old.unread, *new.unread)))
 
 
-def with_culprits(changes: tuple[EstateChange, ...], who: Mapping[str, str]) -> tuple[EstateChange, ...]:
+def with_authors(changes: tuple[EstateChange, ...], who: Mapping[str, str]) -> tuple[EstateChange, ...]:
     """The changes with who made them; `who` is by the name of the object."""
     return tuple(replace(each, who=who.get(each.name, "")) for each in changes)
 

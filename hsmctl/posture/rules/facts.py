@@ -10,10 +10,21 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.metric_values import KeyStore
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.net.rules.exposure import Exposure
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.posture.rules.account import AuditLogGroup, IamUser, MetricAlarm, Principal, RootUser, Trail
+from hsmctl.posture.rules.account import (
+    AuditLogGroup,
+    EventWatch,
+    IamUser,
+    MetricAlarm,
+    Principal,
+    RootUser,
+    SubnetSettings,
+    Trail,
+)
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -35,6 +46,8 @@ class BackupSharing:
     """Accounts by backup."""
     total: int
     """The number of backups; only the newest are read."""
+    marked: tuple[Backup, ...] = ()
+    """The backups that never expire or were deleted early; the others come and go every day."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +77,17 @@ class ClusterFacts:
     audit_log: Outcome[AuditLogGroup] = _NOT_ASKED
     alarms: Outcome[Sequence[MetricAlarm]] = _NOT_ASKED
     keys: Outcome[LintResult] = _NOT_ASKED
+    backups: Outcome[Sequence[Backup]] = _NOT_ASKED
+    """Those of the whole region, like the next three."""
+    subnets: Outcome[Mapping[str, SubnetSettings]] = _NOT_ASKED
+    flow_logs: Outcome[frozenset[str]] = _NOT_ASKED
+    """The VPCs, subnets and interfaces with a flow log."""
+    api_endpoints: Outcome[frozenset[str]] = _NOT_ASKED
+    """The VPCs with an endpoint for CloudHSM's API."""
+    clients: Outcome[Mapping[str, Outcome[tuple[ClientFinding, ...]]]] = _NOT_ASKED
+    """The result of `client check`, by host."""
+    audit_entries: Outcome[Mapping[str, Sequence[AuditEntry]]] = _NOT_ASKED
+    """The entries of the last day, by HSM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,3 +107,4 @@ class AccountFacts:
     trails: Outcome[Sequence[Trail]] = _NOT_ASKED
     alarms: Outcome[Sequence[MetricAlarm]] = _NOT_ASKED
     stores: Outcome[Sequence[KeyStore]] = _NOT_ASKED
+    watches: Outcome[Sequence[EventWatch]] = _NOT_ASKED

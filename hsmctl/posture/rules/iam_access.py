@@ -7,11 +7,15 @@ that covers only some resources is ignored, because the action stays allowed for
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from enum import IntEnum
 from fnmatch import fnmatchcase
 
 from hsmctl.posture.rules.account import PolicyStatement, Principal
+
+_EVERY_NAME = re.compile(r"([\w*]+[:/])?\*")
+"""The end of an ARN that covers all resources of a kind, such as secret:*."""
 
 
 class Access(IntEnum):
@@ -19,7 +23,7 @@ class Access(IntEnum):
 
     NO = 0
     CONDITIONAL = 1
-    """Only under a condition, such as MFA or a source address."""
+    """Only under a condition about the caller, such as MFA or a source address."""
     YES = 2
 
 
@@ -35,7 +39,8 @@ def _granted(statements: Sequence[PolicyStatement], action: str, to_all: bool) -
     grants = [each for each in covering if each.allows and _names_service(each, action, to_all)]
     if not grants or any(not each.has_condition for each in denials):
         return Access.NO
-    return Access.CONDITIONAL if denials or all(each.has_condition for each in grants) else Access.YES
+    guarded = any(each.guarded for each in denials) or all(each.guarded for each in grants)
+    return Access.CONDITIONAL if guarded else Access.YES
 
 
 def _covers(statement: PolicyStatement, action: str) -> bool:
@@ -50,7 +55,7 @@ def _names_service(statement: PolicyStatement, action: str, to_all: bool) -> boo
     """Whether the resources include those of the action's service."""
     service = action.partition(":")[0]
     for pattern in statement.resources or ("*",):
-        parts = pattern.split(":", 5)
-        if pattern == "*" or (len(parts) == 6 and fnmatchcase(service, parts[2]) and (parts[5] == "*" or not to_all)):
+        parts = [*pattern.split(":", 5), *"*****"]  # IAM completes a short ARN with wildcards
+        if fnmatchcase(service, parts[2]) and (not to_all or _EVERY_NAME.fullmatch(parts[5])):
             return True
     return False

@@ -9,18 +9,19 @@ from typing import Any
 
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.waiver import Waiver
-from hsmctl.posture.rules import account_rules, cluster_rules, user_rules
+from hsmctl.posture.rules import account_rules, backup_rules, cluster_rules, log_rules, network_rules, user_rules
+from hsmctl.posture.rules.access_catalogue import ACCESS_RULES
 from hsmctl.posture.rules.account_catalogue import ACCOUNT_RULES
 from hsmctl.posture.rules.cluster_catalogue import CLUSTER_RULES
 from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
 from hsmctl.posture.rules.key_rules import KEY_RULES, of_keys
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, PostureSeverity, unknown
+from hsmctl.posture.rules.observation import Observation, PostureOutcome, PostureSeverity, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
 from hsmctl.posture.rules.waived import waived
 from hsmctl.status.rules.finding import StatusTopic
 
 EVERY_RULE: Mapping[str, PostureRule] = {
-    **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCOUNT_RULES)},
+    **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCESS_RULES, *ACCOUNT_RULES)},
     **KEY_RULES,
 }
 
@@ -31,6 +32,8 @@ class _Check:
 
     fact: str
     judge: Callable[[Any, Any], Iterator[Observation]]
+    also: tuple[str, ...] = ()
+    """Other facts that the function looks at."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,26 +59,38 @@ class PostureResult:
         return PostureSeverity.MEDIUM if mild else self.rule.severity
 
 
-def _status(*topics: StatusTopic, quiet: str) -> _Check:
+def _status(*topics: StatusTopic, quiet: Observation) -> _Check:
     return _Check("status", cluster_rules.from_status(*topics, quiet=quiet))
 
 
 _CLUSTER: Mapping[str, _Check] = {
-    "AV-01": _status(StatusTopic.STATE, StatusTopic.HSM, quiet="the cluster is in a normal state"),
-    "AV-02": _status(StatusTopic.ZONES, quiet="the cluster has no HSMs"),
+    "AV-01": _status(StatusTopic.STATE, StatusTopic.HSM, quiet=kept("the cluster is in a normal state")),
+    "AV-02": _Check("status", cluster_rules.zones),
     "AV-03": _Check("policies", cluster_rules.drift),
-    "AV-04": _status(StatusTopic.CAPACITY, quiet="the cluster has no HSMs"),
-    "AV-05": _status(StatusTopic.KMS, quiet="no KMS key store uses the cluster"),
-    "AV-06": _status(StatusTopic.REACH, quiet="the context names no clients with a source in AWS"),
-    "AV-07": _status(StatusTopic.OPERATION, StatusTopic.HOLD, quiet="no operation is open, and there is no hold"),
-    "BK-01": _status(StatusTopic.BACKUP, quiet="AWS takes no backups in this state of the cluster"),
-    "BK-02": _Check("cluster", cluster_rules.retention),
-    "BK-03": _Check("copies", cluster_rules.copies),
-    "BK-04": _Check("sharing", cluster_rules.sharing),
-    "NW-01": _Check("network", cluster_rules.exposure),
-    "NW-02": _Check("network", cluster_rules.internet_routes),
-    "CR-01": _status(StatusTopic.CERTIFICATE, quiet="the cluster has no certificates yet"),
-    "CR-02": _status(StatusTopic.TYPE, quiet="AWS supports this type, and no migration is open"),
+    "AV-04": _status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs")),
+    "AV-05": _status(StatusTopic.KMS, quiet=not_applicable("no KMS key store uses the cluster")),
+    "AV-06": _status(StatusTopic.REACH, quiet=not_applicable("the context names no clients with a source in AWS")),
+    "AV-07": _status(StatusTopic.OPERATION, StatusTopic.HOLD, quiet=kept("no operation is open, and there is no hold")),
+    "AV-08": _Check("cluster", cluster_rules.zone_loss),
+    "AV-09": _Check("clients", cluster_rules.client_hosts),
+    "AV-10": _Check("cluster", cluster_rules.initialized),
+    "AV-11": _Check("cluster", cluster_rules.tags),
+    "BK-01": _status(StatusTopic.BACKUP, quiet=not_applicable("AWS takes no backups in this state of the cluster")),
+    "BK-02": _Check("cluster", backup_rules.retention),
+    "BK-03": _Check("copies", backup_rules.copies, also=("sharing",)),
+    "BK-04": _Check("sharing", backup_rules.sharing),
+    "BK-05": _Check("backups", backup_rules.deleted_early),
+    "BK-06": _Check("backups", backup_rules.retained),
+    "BK-07": _Check("copies", backup_rules.old_copies),
+    "NW-01": _Check("network", network_rules.exposure),
+    "NW-02": _Check("network", network_rules.internet_routes),
+    "NW-03": _Check("network", network_rules.own_rules),
+    "NW-04": _Check("network", network_rules.other_rules),
+    "NW-05": _Check("flow_logs", network_rules.flow_logs),
+    "NW-06": _Check("api_endpoints", network_rules.api_endpoint),
+    "NW-07": _Check("subnets", network_rules.subnets),
+    "CR-01": _status(StatusTopic.CERTIFICATE, quiet=not_applicable("the cluster has no certificates yet")),
+    "CR-02": _status(StatusTopic.TYPE, quiet=kept("AWS supports this type, and no migration is open")),
     "CR-03": _Check("cluster", cluster_rules.fips),
     "CR-04": _Check("customer_ca", cluster_rules.customer_ca),
     "CR-05": _Check("policies", user_rules.client_certificates),
@@ -84,24 +99,32 @@ _CLUSTER: Mapping[str, _Check] = {
     "US-03": _Check("policies", user_rules.spare_approver),
     "US-04": _Check("policies", user_rules.second_factor),
     "US-05": _Check("policies", user_rules.locked),
+    "US-06": _Check("policies", user_rules.crypto_users),
     **{rule_id: _Check("keys", partial(of_keys, rule_id)) for rule_id in KEY_RULES},
-    "LG-04": _Check("audit_log", account_rules.audit_streams),
-    "LG-05": _Check("audit_log", account_rules.audit_kept),
-    "LG-06": _Check("alarms", account_rules.health_alarm),
+    "LG-04": _Check("audit_log", log_rules.audit_streams),
+    "LG-05": _Check("audit_log", log_rules.audit_kept),
+    "LG-06": _Check("alarms", log_rules.health_alarm),
+    "LG-07": _Check("alarms", log_rules.capacity_alarms),
+    "LG-09": _Check("audit_entries", log_rules.audit_events),
 }
 _ACCOUNT: Mapping[str, _Check] = {
     "IA-01": _Check("root", account_rules.root_user),
     "IA-02": _Check("users", account_rules.console_mfa),
     "IA-03": _Check("users", account_rules.key_age),
     "IA-04": _Check(
-        "principals", account_rules.nobody_may(account_rules.DESTRUCTIVE, "destroy clusters, HSMs or backups", mfa=True)
+        "principals", account_rules.nobody_may(account_rules.DESTRUCTIVE, "destroy clusters, HSMs or backups")
     ),
     "IA-05": _Check("principals", account_rules.nobody_may(account_rules.OPENING, "open the HSMs' ports")),
     "IA-06": _Check("principals", account_rules.nobody_may(account_rules.SECRETS, "read every secret", to_all=True)),
     "IA-07": _Check("host_roles", account_rules.host_roles),
-    "LG-01": _Check("trails", account_rules.recording),
-    "LG-02": _Check("trails", account_rules.validated),
-    "LG-03": _Check("trails", account_rules.trail_kept),
+    "IA-08": _Check("principals", account_rules.nobody_may(account_rules.CHANGING, "change clusters or share backups")),
+    "IA-09": _Check("principals", account_rules.separate_duties),
+    "IA-10": _Check("users", account_rules.roles_instead_of_keys, also=("principals",)),
+    "LG-01": _Check("trails", log_rules.recording),
+    "LG-02": _Check("trails", log_rules.validated),
+    "LG-03": _Check("trails", log_rules.trail_kept),
+    "LG-08": _Check("watches", log_rules.deletions_watched),
+    "LG-10": _Check("trails", log_rules.encrypted),
 }
 
 
@@ -122,7 +145,7 @@ def judge_account(
 def needed_facts(only: Sequence[str]) -> frozenset[str]:
     """The facts that these rules need; all if none is named."""
     checks = {**_CLUSTER, **_ACCOUNT}
-    return frozenset(checks[rule_id].fact for rule_id in only or checks)
+    return frozenset(fact for rule_id in only or checks for fact in (checks[rule_id].fact, *checks[rule_id].also))
 
 
 def worst_first(results: Iterable[PostureResult]) -> tuple[PostureResult, ...]:
@@ -169,7 +192,8 @@ def _observed(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Obs
     if isinstance(fact, Failed):
         yield unknown(str(fact.error), fix=fact.error.hint)
     else:
-        yield from check.judge(fact.value if isinstance(fact, Ok) else fact, facts)
+        seen = tuple(check.judge(fact.value if isinstance(fact, Ok) else fact, facts))
+        yield from seen or (not_applicable("the cluster has no active HSMs"),)
 
 
 def _with_fix(observation: Observation, rule: PostureRule, scope: str) -> Observation:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, PostureSeverity, beside_the_point, broken, kept, unknown
+from hsmctl.posture.rules.observation import Observation, PostureSeverity, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
 from hsmctl.token.rules.key import text
 
@@ -30,7 +30,7 @@ def of_keys(rule_id: str, found: LintResult, _: ClusterFacts) -> Iterator[Observ
     """What `key lint` found about one rule, one observation for each kind of violation."""
     result = next(each for each in found.rules if each.rule.rule_id == rule_id)
     if result.beyond:
-        yield beside_the_point(result.beyond)
+        yield not_applicable(result.beyond)
         return
     alike: dict[str, list[Violation]] = defaultdict(list)
     for violation in found.findings:

@@ -64,7 +64,7 @@ def unknown(says: str, about: str = "", fix: str = "") -> Observation:
     return Observation(outcome=PostureOutcome.UNKNOWN, says=says, about=about, fix=fix, grade=None)
 
 
-def beside_the_point(says: str) -> Observation:
+def not_applicable(says: str) -> Observation:
     """The rule does not apply."""
     return Observation(outcome=PostureOutcome.NOT_APPLICABLE, says=says, grade=None)
 

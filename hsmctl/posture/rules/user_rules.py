@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, largest
 from hsmctl.host.rules.user import ENABLED, Role
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, beside_the_point, broken, kept, or_kept, unknown
+from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.status.rules.finding import StatusTopic
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -23,7 +25,7 @@ def admins(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
         yield _unread(report)
         return
     names = [user.name for user in report.evidence.users if user.role == Role.ADMIN]
-    yield kept(f"{len(names)} admins: {', '.join(names)}") if len(names) > 1 else broken("there is one admin alone")
+    yield kept(f"{len(names)} admins: {', '.join(names)}") if len(names) > 1 else broken("there is only one admin")
 
 
 def quorum(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
@@ -56,7 +58,7 @@ def spare_approver(report: CoverageReport, _: ClusterFacts) -> Iterator[Observat
         return
     needed, able = largest(values), approvers(users)
     if not needed:
-        yield beside_the_point("no change needs approvals")
+        yield not_applicable("no change needs approvals")
     elif len(able) > needed:
         yield kept(f"{len(able)} approvers for a quorum of {needed}: {', '.join(able)}")
     else:
@@ -96,18 +98,34 @@ def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]
     return or_kept(found, f"none of {len(report.evidence.users)} users is locked")
 
 
+def crypto_users(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
+    """US-06."""
+    if report.evidence.users is None:
+        yield _unread(report)
+        return
+    names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != "kmsuser"]
+    yield broken(f"{names[0]} is the only crypto user") if len(names) == 1 else kept(f"{len(names)} crypto users")
+
+
 def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """CR-05."""
     evidence = report.evidence
     if facts.cluster.hsm_type == _FIRST_TYPE:
-        yield beside_the_point(f"{_FIRST_TYPE} has no mTLS")
+        yield not_applicable(f"{_FIRST_TYPE} has no mTLS")
     elif evidence.enforcement == MtlsEnforcement.CLUSTER:
         yield kept(f"every connection needs a certificate; {len(evidence.anchors or ())} trust anchors")
+    elif _has_key_store(facts):
+        yield not_applicable("a KMS key store uses the cluster, and KMS cannot connect with mTLS")
     elif evidence.enforcement:
         yield broken("clients can connect without a certificate")
     else:
         why = evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or "not read"
         yield unknown(f"only a crypto user can read it: {why}", fix="set user and password in the configuration")
+
+
+def _has_key_store(facts: ClusterFacts) -> bool:
+    findings = facts.status.value.findings if isinstance(facts.status, Ok) else ()
+    return any(each.topic is StatusTopic.KMS and each.about for each in findings)
 
 
 def _unread(report: CoverageReport) -> Observation:

@@ -233,7 +233,12 @@ def of_hold(hold: Hold | None) -> Iterator[StatusFinding]:
     if hold is not None:
         says = f"the cluster is on hold, set by {hold.set_by}: {hold.reason}"
         yield StatusFinding(
-            topic=StatusTopic.HOLD, severity=StatusSeverity.WARNING, brief="held", says=says, at=hold.set_at
+            topic=StatusTopic.HOLD,
+            severity=StatusSeverity.WARNING,
+            brief="held",
+            says=says,
+            at=hold.set_at,
+            way_out=f"hsmctl sync hold release {shell_word(hold.cluster_id)} --reason REASON",
         )
 
 

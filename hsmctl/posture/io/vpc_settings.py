@@ -1,0 +1,49 @@
+"""Reads settings of a region's VPCs, each with one request for all clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cached_property
+from typing import Any
+
+from hsmctl.aws.control_plane import pages
+from hsmctl.aws.errors import translated
+from hsmctl.posture.rules.account import SubnetSettings
+
+
+class AwsVpcSettings:
+    """Implements VpcSettings with EC2."""
+
+    def __init__(self, client: Callable[[str], Any]) -> None:
+        """`client` makes a client of a service; no request is sent yet."""
+        self._new_client = client
+
+    def subnets(self) -> Mapping[str, SubnetSettings]:
+        """The subnets by their ids."""
+        with translated("ec2:DescribeSubnets"):
+            rows = [row for page in pages(self._ec2.describe_subnets) for row in page["Subnets"]]
+        return {
+            row["SubnetId"]: SubnetSettings(
+                free_addresses=row["AvailableIpAddressCount"],
+                gives_public_addresses=bool(row.get("MapPublicIpOnLaunch")),
+            )
+            for row in rows
+            if "AvailableIpAddressCount" in row
+        }
+
+    def flow_logs(self) -> frozenset[str]:
+        """The VPCs, subnets and interfaces with a flow log that is delivered."""
+        with translated("ec2:DescribeFlowLogs"):
+            rows = [row for page in pages(self._ec2.describe_flow_logs) for row in page["FlowLogs"]]
+        return frozenset(row["ResourceId"] for row in rows if row.get("DeliverLogsStatus") != "FAILED")
+
+    def api_endpoints(self) -> frozenset[str]:
+        """The VPCs with an endpoint for CloudHSM's API."""
+        with translated("ec2:DescribeVpcEndpoints"):
+            rows = [row for page in pages(self._ec2.describe_vpc_endpoints) for row in page["VpcEndpoints"]]
+        ready = (row for row in rows if row.get("State", "").lower() == "available")
+        return frozenset(row["VpcId"] for row in ready if row.get("ServiceName", "").endswith(".cloudhsmv2"))
+
+    @cached_property
+    def _ec2(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
+        return self._new_client("ec2")

@@ -1,0 +1,118 @@
+"""Checks of the rules about backups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.evidence import Ok
+from hsmctl.base.text_format import counted
+from hsmctl.posture.rules.facts import BackupCopies, BackupSharing, ClusterFacts
+from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+
+LEAST_RETENTION = 90
+"""Days; also CloudHSM's default."""
+OLDEST_COPY = timedelta(days=30)
+_LONGEST_RETENTION = timedelta(days=379)
+
+
+def retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+    """BK-02."""
+    days = cluster.backup_retention_days
+    if days is None:
+        yield unknown("AWS does not say how long backups are kept")
+    elif days < LEAST_RETENTION:
+        yield broken(f"backups are deleted after {days} days")
+    else:
+        yield kept(f"backups are kept for {days} days")
+
+
+def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
+    """BK-03: one region with a recent copy is enough."""
+    mine = _copies_of(found, facts.cluster)
+    newest = max(mine, key=lambda each: each.created or facts.at, default=None)
+    if newest is not None and newest.created is not None and facts.at - newest.created <= OLDEST_COPY:
+        yield kept(f"{newest.backup_id} is a copy of a backup from {newest.created:%Y-%m-%d}")
+    elif found.unread:
+        yield _unread(found)
+    else:
+        says = (
+            f"the newest copy is of a backup from {newest.created:%Y-%m-%d}" if newest else "no other region has a copy"
+        )
+        newer = next(iter(facts.sharing.value.accounts), "") if isinstance(facts.sharing, Ok) else ""
+        yield broken(says, fix=f"hsmctl backup copy {newer} --to REGION" if newer else "")
+
+
+def sharing(found: BackupSharing, _: ClusterFacts) -> Iterator[Observation]:
+    """BK-04."""
+    shared = (
+        broken(
+            f"{backup} is shared with {account}",
+            about=account,
+            fix=f"hsmctl backup unshare {backup} --with {account}",
+        )
+        for backup, accounts in found.accounts.items()
+        for account in accounts
+    )
+    scope = (
+        f"the newest {len(found.accounts)} of {found.total} backups are" if found.accounts else "there are no backups"
+    )
+    return or_kept(shared, f"{scope} shared with no other account" if found.accounts else scope)
+
+
+def deleted_early(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
+    """BK-05."""
+    found = (
+        broken(
+            f"{each.backup_id} of {each.created:%Y-%m-%d} is pending deletion",
+            each.backup_id,
+            f"hsmctl backup restore {each.backup_id}",
+        )
+        for each in pending_early(backups, facts.cluster, facts.at)
+    )
+    return or_kept(found, "no backup within the retention period is pending deletion")
+
+
+def retained(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
+    """BK-06."""
+    ready = newest_first(backups, facts.cluster, BackupState.READY)
+    if forever := [each.backup_id for each in ready if each.never_expires]:
+        yield kept(f"{forever[0]} never expires")
+    elif ready:
+        yield broken("every backup expires", fix=f"hsmctl backup retain {ready[0].backup_id}")
+    else:
+        yield not_applicable("there are no backups")
+
+
+def old_copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
+    """BK-07: the retention period does not apply to copies."""
+    mine = _copies_of(found, facts.cluster)
+    old = [each for each in mine if each.created and facts.at - each.created > _LONGEST_RETENTION]
+    yield from (broken(f"{each.backup_id} is from {each.created:%Y-%m-%d}", each.backup_id) for each in old)
+    if found.unread:
+        yield _unread(found)
+    elif not old:
+        yield kept(f"{counted(len(mine), 'backup')} in other regions, none older than {_LONGEST_RETENTION.days} days")
+
+
+def pending_early(backups: Sequence[Backup], cluster: Cluster, now: datetime) -> list[Backup]:
+    """The cluster's backups that are pending deletion although they have not expired."""
+    oldest = now - timedelta(days=cluster.backup_retention_days or LEAST_RETENTION)
+    pending = newest_first(backups, cluster, BackupState.PENDING_DELETION)
+    return [each for each in pending if each.created and each.created > oldest]
+
+
+def newest_first(backups: Sequence[Backup], cluster: Cluster, state: BackupState) -> list[Backup]:
+    """The cluster's backups in this state."""
+    mine = (each for each in backups if each.cluster_id == cluster.cluster_id and each.state is state and each.created)
+    return sorted(mine, key=lambda each: str(each.created), reverse=True)
+
+
+def _copies_of(found: BackupCopies, cluster: Cluster) -> list[Backup]:
+    ready = (each for each in found.copies if each.state is BackupState.READY and each.created)
+    return [each for each in ready if each.source_cluster == cluster.cluster_id]
+
+
+def _unread(found: BackupCopies) -> Observation:
+    return unknown(f"not all regions could be read: {', '.join(found.unread)}", fix="hsmctl iam policy auditor")
