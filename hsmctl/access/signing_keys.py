@@ -29,27 +29,36 @@ class SigningPlaces:
     tokens: Callable[[], Mapping[str, Replica]]
     """The tokens of the context, by their labels and by their names."""
 
-    def open(self, place: str, passphrase: Callable[[], Secret]) -> SigningKey:
+    def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
         """Open a key. A key on a token is searched now; each signature needs a login with the PIN.
 
         Raises:
-            UsageError: it is not an RSA-2048 key, or the URI is not valid.
+            UsageError: the key is of another type (see `SigningKeys`), or the URI is not valid.
             Conflict: the context has no such token, or the token has no such key.
             Denied: the PIN is refused, other users can read the file, or its passphrase is wrong.
         """
         if not place.startswith(SCHEME):
-            return self.files.open(place, passphrase)
+            return self.files.open(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
         replica = self._token(name.uri)
         key, public = self.certificates().public((replica,), name, seconds=_SECONDS)
-        if key.key_type != "RSA" or key.bits not in (None, BITS):
+        is_ec = key.key_type == "EC"
+        if not is_ec and key.key_type != "RSA":
+            raise UsageError(place, "not an RSA or EC key", "hsmctl key generate rsa --size 2048")
+        if for_hsm and (is_ec or key.bits not in (None, BITS)):
             raise UsageError(
                 place, f"CloudHSM accepts only RSA keys of {BITS} bits", "hsmctl key generate rsa --size 2048"
             )
 
         def sign(digest: bytes) -> bytes:
             made = self.use().sign(
-                (replica,), name, [digest], seconds=_SECONDS, algorithm="rsa-pkcs", digest="sha256", prehashed=True
+                (replica,),
+                name,
+                [digest],
+                seconds=_SECONDS,
+                algorithm="ecdsa" if is_ec else "rsa-pkcs",
+                der=is_ec,
+                prehashed=True,
             )
             return made.signature
 

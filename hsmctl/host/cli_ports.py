@@ -34,7 +34,7 @@ class SigningKey:
     public_key: str
     """PEM."""
     sign: Callable[[bytes], bytes]
-    """Signs a SHA-256 digest with RSA PKCS#1 v1.5."""
+    """Signs a SHA-256 digest with RSA PKCS#1 v1.5, or with ECDSA in ASN.1."""
 
 
 class UserSession(Protocol):
@@ -212,11 +212,13 @@ class Consoles(Protocol):
 class SigningKeys(Protocol):
     """Private keys for approvals and MFA."""
 
-    def open(self, place: str, passphrase: Callable[[], Secret]) -> SigningKey:
+    def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
         """Load the key of a PEM file. `passphrase` is called only if the file is encrypted.
 
+        HSMs verify only RSA-2048; documents can be signed with any RSA or EC key.
+
         Raises:
-            UsageError: the file contains no RSA-2048 key.
+            UsageError: the file contains no such key.
             Denied: other users can read the file, or the passphrase is wrong.
         """
         ...

@@ -8,7 +8,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from approval_files import write_key
 from command_run import Ran, hsmctl
 from world import CLUSTER, HSMS, World
 
@@ -46,8 +45,9 @@ def test_names_from_aws_stay_text(here: World, tmp_path: Path) -> None:
     assert "&lt;script&gt;" in page
 
 
-def test_one_changed_byte_is_found_by_hsmctl_and_openssl(here: World, tmp_path: Path) -> None:
-    write_key(tmp_path / "alice.pem")
+@pytest.mark.parametrize("kind", ["RSA", "EC -pkeyopt group:P-384"])
+def test_one_changed_byte_is_found_by_hsmctl_and_openssl(here: World, tmp_path: Path, kind) -> None:
+    subprocess.run(["openssl", "genpkey", "-algorithm", *kind.split(), "-out", tmp_path / "alice.pem"], check=True)
     report(here, tmp_path, "report.html", "--sign", str(tmp_path / "alice.pem"))
     file = tmp_path / "report.html"
     openssl = ["openssl", "dgst", "-sha256", "-verify", f"{file}.pem", "-signature", f"{file}.sig", str(file)]
@@ -70,3 +70,9 @@ def test_another_kind_of_file_is_refused_before_aws_is_asked(here: World, tmp_pa
     ran = report(here, tmp_path, "report.docx")
     assert (ran.code, here.aws.requests) == (ExitCode.USAGE, 2)
     assert "--out report.html" in ran.err
+
+
+def test_the_short_option_takes_a_file_or_a_format(here, tmp_path):
+    hsmctl(here, "posture", "report", "-o", str(tmp_path / "short.html"), folder=tmp_path)
+    assert (tmp_path / "short.html").exists()
+    assert report(here, tmp_path, "long.html", "-o", "json").document["data"]["file"].endswith("long.html")

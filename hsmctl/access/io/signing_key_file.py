@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
@@ -24,20 +24,19 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.host.cli_ports import SigningKey
 
 BITS = 2048
+_NEW_KEY = f"openssl genrsa -out NEW_FILE {BITS}"
 
 
 class FileSigningKeys:
     """Loads keys from PEM files."""
 
-    def open(self, place: str, passphrase: Callable[[], Secret]) -> SigningKey:
+    def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
         """Load the key of a PEM file."""
         key = _loaded(place, _private(Path(place)), passphrase)
-        if not isinstance(key, rsa.RSAPrivateKey) or key.key_size != BITS:
-            raise UsageError(
-                place,
-                f"CloudHSM accepts only RSA keys of {BITS} bits",
-                f"openssl genrsa -out {shell_word(place)} {BITS}",
-            )
+        if for_hsm and not (isinstance(key, rsa.RSAPrivateKey) and key.key_size == BITS):
+            raise UsageError(place, f"CloudHSM accepts only RSA keys of {BITS} bits", _NEW_KEY)
+        if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
+            raise UsageError(place, "not an RSA or EC key", _NEW_KEY)
         public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
         return SigningKey(public.decode(), partial(_signature, key))
 
@@ -61,10 +60,12 @@ def _loaded(place: str, data: bytes, passphrase: Callable[[], Secret]) -> object
         except TypeError:  # `cryptography` raises this if the key is encrypted
             return load_pem_private_key(data, passphrase().reveal().encode())
     except UnsupportedAlgorithm as error:
-        raise UsageError(place, str(error), f"openssl genrsa -out {shell_word(place)} {BITS}") from error
+        raise UsageError(place, str(error), _NEW_KEY) from error
     except ValueError as error:
         raise Denied(place, "not a private key, or the passphrase is wrong", "openssl pkey -noout -in FILE") from error
 
 
-def _signature(key: rsa.RSAPrivateKey, digest: bytes) -> bytes:
+def _signature(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey, digest: bytes) -> bytes:
+    if isinstance(key, ec.EllipticCurvePrivateKey):
+        return key.sign(digest, ec.ECDSA(Prehashed(SHA256())))
     return key.sign(digest, padding.PKCS1v15(), Prehashed(SHA256()))

@@ -12,8 +12,9 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_atomically
+from hsmctl.cli.output import USUAL
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import passphrase_file_option, verb
+from hsmctl.cli.verb import Shared, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Level, Page, View
 from hsmctl.posture.commands.check_output import document
 from hsmctl.posture.commands.snapshot import timeout_option
@@ -50,6 +51,14 @@ class PostureReportVerified:
     """Whether the key came with the report, so that its fingerprint must be compared with the signer's."""
 
 
+def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
+    """Take a format as every command does, and anything else as the file."""
+    if value in USUAL:
+        ctx.ensure_object(Session).typed["output"] = value
+    elif value is not None:
+        ctx.default_map = {"file": value}
+
+
 @verb(
     "report",
     "hsmctl -c prod posture report --out report.html",
@@ -65,7 +74,17 @@ class PostureReportVerified:
     required=True,
     help="File: .html or .pdf.",
 )
-@click.option("--sign", "key", metavar="KEY", default="", help="Sign it with this RSA key: a PEM file or PKCS#11 URI.")
+@click.option("--sign", "key", metavar="KEY", default="", help="RSA or EC key to sign with: PEM file or PKCS#11 URI.")
+@click.option(
+    "-o",
+    "--output",
+    cls=Shared,
+    metavar="FORMAT",
+    expose_value=False,
+    is_eager=True,
+    callback=_format_or_file,
+    help="Output format: table, wide, json, jsonl, name. A file name means the same as --out.",
+)
 @passphrase_file_option
 @timeout_option
 def report(session: Session, clusters: tuple[str, ...], file: Path, key: str, deadline: float) -> int:
@@ -141,7 +160,7 @@ def _signed(session: Session, data: bytes, key: str) -> _Signed:
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
     signing = session.hsmctl.signing
-    opened = signing.keys.open(key, lambda: signing.ask(f"passphrase of {key}"))
+    opened = signing.keys.open(key, lambda: signing.ask(f"passphrase of {key}"), for_hsm=False)
     return _Signed(opened.sign(hashlib.sha256(data).digest()), opened.public_key, key_fingerprint(opened.public_key))
 
 

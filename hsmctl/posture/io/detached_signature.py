@@ -5,7 +5,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
 
@@ -16,16 +16,19 @@ def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
     """Whether the key signed this data.
 
     Raises:
-        UsageError: it is not an RSA public key.
+        UsageError: it is not an RSA or EC public key.
     """
     try:
         key = load_pem_public_key(public_key.encode())
     except (ValueError, UnsupportedAlgorithm) as error:
         raise UsageError("the public key", "not a public key in PEM form", "openssl pkey -pubout") from error
-    if not isinstance(key, rsa.RSAPublicKey):
-        raise UsageError("the public key", "not an RSA key", "use the .pem file that came with the report")
+    if not isinstance(key, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
+        raise UsageError("the public key", "not an RSA or EC key", "use the .pem file that came with the report")
     try:
-        key.verify(signature, data, padding.PKCS1v15(), SHA256())
+        if isinstance(key, rsa.RSAPublicKey):
+            key.verify(signature, data, padding.PKCS1v15(), SHA256())
+        else:
+            key.verify(signature, data, ec.ECDSA(SHA256()))
     except InvalidSignature:
         return False
     return True
