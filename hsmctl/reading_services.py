@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from hsmctl.sync.cluster_check import EvidenceService
     from hsmctl.sync.ports import History
     from hsmctl.sync.replica_check import SyncService
+    from hsmctl.team.team import TeamService
 
 _TRIES_IN_EACH_REGION = 2
 _NET_SECONDS, _NET_PART = 60.0, 0.9
@@ -63,7 +64,7 @@ class ReadingServices(Connection):
             history=self.history,
             operations=operations.all,
             journal_losses=operations.lost,
-            busy=lambda operation: operations.holder(operation) is not None,
+            busy=lambda operation: bool(operations.running_by(operation)),
             evidence=self.evidence,
             reach=reach(self.context, self.net) if any(entry.source for entry in self.context.clients) else None,
         )
@@ -176,7 +177,7 @@ class ReadingServices(Connection):
 
     @cached_property
     def history(self) -> History:
-        """The sync checks made on this machine."""
+        """Earlier sync checks."""
         return self.ports.history
 
     @cached_property
@@ -195,12 +196,20 @@ class ReadingServices(Connection):
 
     @cached_property
     def hold(self) -> HoldService:
-        """Holds on clusters, whatever the context."""
+        """Holds on clusters."""
         from getpass import getuser
 
         from hsmctl.change.holds import HoldService
 
         return HoldService(clock=self.clock, journal=self.journal, holds=self.ports.holds, user=getuser)
+
+    @cached_property
+    def team(self) -> TeamService:
+        """The state that a team shares, and the journal."""
+        from hsmctl.team.local_state import LocalState
+        from hsmctl.team.team import TeamService
+
+        return TeamService(LocalState(self.settings.state_folder, self.clock), self.check_may_write)
 
     @cached_property
     def logins(self) -> LoginService:

@@ -125,6 +125,11 @@ class Aws:
         """A client of another AWS service; the custom endpoint counts only if it is the lab."""
         return self._connect(service, region, self._endpoint_url if self._local else None, self._tries)
 
+    def quick_client(self, service: str) -> BaseClient:
+        """A client that gives up early, for a service without which a command can go on."""
+        seconds = max(_SHORTEST_WAIT, min(_SHORTEST_TRY, (self._left() or _CHANGE_SECONDS) / 8))
+        return self._connect(service, self._region, self._endpoint_url if self._local else None, 2, seconds)
+
     def _connect(
         self, service: str, region: str | None, endpoint_url: str | None, tries: int, seconds: float = _READ_SECONDS
     ) -> BaseClient:

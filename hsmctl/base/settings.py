@@ -17,6 +17,7 @@ from hsmctl.base.errors import Denied
 if TYPE_CHECKING:
     from hsmctl.base.secret import Source
     from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+    from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
 
@@ -56,6 +57,8 @@ class Context:
     """Labels, with `*` and `?`, of the keys that a deep check may use; the lab allows all keys."""
     canary: bool = False
     """Whether `sync canary` may create and delete its own keys."""
+    state: StateUrl | None = None
+    """Where a team shares journal, locks, holds and checks; None keeps them on this machine."""
     protect: bool = False
     read_only: bool = False
     price_per_hour: Decimal | None = None

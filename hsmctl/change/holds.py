@@ -13,7 +13,7 @@ from hsmctl.change.rules.hold import Hold
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoldService:
-    """The holds of this machine; the journal records each change with its reason."""
+    """The holds on clusters; the journal records each change with its reason."""
 
     clock: Clock
     journal: Journal
@@ -36,7 +36,7 @@ class HoldService:
             UsageError: the reason is empty.
             Conflict: the cluster is already on hold; the new reason would replace the old one.
         """
-        _check(reason)
+        check_reason(reason)
         if known := self.holds.of(cluster_id):
             raise Conflict(
                 f"{cluster_id} is already on hold", f"by {known.set_by}: {known.reason}", "hsmctl sync hold list"
@@ -53,7 +53,7 @@ class HoldService:
             UsageError: the reason is empty.
             Conflict: the cluster is not on hold.
         """
-        _check(reason)
+        check_reason(reason)
         hold = self.holds.of(cluster_id)
         if hold is None:
             raise Conflict(f"{cluster_id} is not on hold", "there is no hold to release", "hsmctl sync hold list")
@@ -62,6 +62,7 @@ class HoldService:
         return hold
 
 
-def _check(reason: str) -> None:
+def check_reason(reason: str) -> None:
+    """Refuse an empty reason."""
     if not reason.strip():
         raise UsageError("--reason", "the reason is empty", "--reason TEXT; the journal keeps it")

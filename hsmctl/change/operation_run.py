@@ -27,6 +27,8 @@ Reader = Callable[[Precondition, Found], Precondition]
 """Checks a precondition again and returns it with the new result."""
 
 _PAUSE_SECONDS = 5.0
+_CLOCK_ERROR_SECONDS = 300.0
+"""How wrong the clock of a machine can be whose requests AWS accepts."""
 
 _SURE = (Conflict, Denied, DeviceError, UsageError)
 """After these errors a change certainly did not happen; after any other error that is unknown."""
@@ -69,6 +71,8 @@ class OperationRun:
     journal: Journal
     cluster: Callable[[str], Cluster]
     """Reads the current state of a cluster."""
+    confirm_lock: Callable[[], None]
+    """Raises an error unless this process still holds the lock on the target."""
 
     def events(self) -> Iterator[Event]:
         """Run the unfinished steps."""
@@ -92,11 +96,20 @@ class OperationRun:
             number = record.number
             uptime = self.clock.monotonic()
             self._record("step-started", number=number, action=record.step.action, before=before, uptime=uptime)
+            self._confirm_lock(number)
             yield StepStarted(number, record.step)
             news = yield from self._tried(record, runner, found)
         self._record("step-done", number=record.number, found=dict(news))
         yield StepDone(record.number, news)
         return news
+
+    def _confirm_lock(self, number: int) -> None:
+        """Check the lock after the start of a step is recorded: a machine that takes it later then sees the record."""
+        try:
+            self.confirm_lock()
+        except HsmctlError as error:
+            self._record("step-failed", number=number, error=str(error), certain=True)
+            raise
 
     def _tried(self, record: StepRecord, runner: Runner, found: Found) -> Generator[Event, None, Found]:
         try:
@@ -129,8 +142,10 @@ class OperationRun:
         if record.state is not StepState.UNCERTAIN:
             return None
         if runner.look is not None:
-            known = {**found, **record.before}
-            while (news := runner.look(record.step, known)) is None and (left := self._may_come(record, runner)) > 0:
+            known, began = {**found, **record.before}, self.clock.monotonic()
+            while (news := runner.look(record.step, known)) is None:
+                if (left := self._may_come(record, runner, began)) <= 0:
+                    break
                 text = f"AWS can still carry out the earlier request; it is repeated in {left:.0f} s"
                 yield StepProgress(record.number, text, timedelta())
                 self.clock.sleep(min(left, _PAUSE_SECONDS))
@@ -143,11 +158,13 @@ class OperationRun:
             f"check it yourself, then hsmctl operation abandon {self.operation.operation_id} --reason TEXT",
         )
 
-    def _may_come(self, record: StepRecord, runner: Runner) -> float:
-        """For how many seconds the step can still take effect."""
+    def _may_come(self, record: StepRecord, runner: Runner, began: float) -> float:
+        """For how many seconds the step can still take effect; this process has looked for it since `began`."""
         if record.started_at is None:
             return 0.0
         passed = (self.clock.now() - record.started_at).total_seconds()
+        if record.machine != self.operation.machine:
+            return runner.late - max(passed - _CLOCK_ERROR_SECONDS, self.clock.monotonic() - began)
         # The clock may have been set since. The machine's uptime is smaller only after a restart.
         if record.uptime is not None and (up := self.clock.monotonic() - record.uptime) >= 0:
             passed = min(passed, up) if passed >= 0 else up

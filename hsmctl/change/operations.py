@@ -45,7 +45,7 @@ class Operations:
 
         Raises:
             Conflict: the plan is too old, a precondition is not met, another operation on the same target is open, or
-                another process on this machine is changing the target.
+                another process is changing the target.
             Denied: the context refuses changes, or the caller's account is not the plan's.
         """
         break_glass = self.guard()
@@ -75,13 +75,13 @@ class Operations:
                 hint = f"--confirm {operation.confirmation}"
                 raise UsageError(operation_id, "an unfinished step cannot be undone and must be confirmed again", hint)
             self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
-            yield from self._running(operation, playbook).events()
+            yield from self._running(self.open_one(operation_id), playbook).events()
 
     def abandon(self, operation_id: str, reason: str) -> Operation:
         """Close an open operation without undoing anything.
 
         Raises:
-            Conflict: it is not open, or a process of this machine is running it.
+            Conflict: it is not open, or a process is running it.
             Denied: the context refuses changes.
         """
         self.guard()
@@ -108,7 +108,7 @@ class Operations:
             return known[near[0]]
         if near:
             raise Conflict(f"{len(near)} operations match {operation_id}", ", ".join(near), "give more of the id")
-        why = "the journal of this machine does not have it"
+        why = "the journal does not have it"
         raise Conflict(f"no operation {operation_id}", why, "hsmctl operation list --all")
 
     def open_one(self, operation_id: str) -> Operation:
@@ -145,6 +145,16 @@ class Operations:
         """The id of the local process that is running an open operation, or None."""
         return self.locks.holder(operation.plan.target) if operation.state is OperationState.OPEN else None
 
+    def running_elsewhere(self, operation: Operation) -> str:
+        """The user and machine that are running an open operation; empty unless that is another machine."""
+        return self.locks.holder_elsewhere(operation.plan.target) if operation.state is OperationState.OPEN else ""
+
+    def running_by(self, operation: Operation) -> str:
+        """Where an open operation is running, in words that follow "running"; empty if it is interrupted."""
+        if process := self.holder(operation):
+            return f"in process {process}"
+        return f"as {owner}" if (owner := self.running_elsewhere(operation)) else ""
+
     def check_free(self, plan: Plan) -> None:
         """Refuse a plan if its target has an open operation.
 
@@ -160,18 +170,23 @@ class Operations:
 
     def _ended(self, operation: Operation) -> Precondition:
         """The unmet precondition that an open operation has ended."""
-        name, process = operation.operation_id, self.holder(operation)
+        name, where = operation.operation_id, self.running_by(operation)
         return Precondition(
             what=f"no other operation is open on {operation.target}",
             problem=f"another operation is open on {operation.target}",
             holds=False,
-            why=f"{name}: {operation.plan.title}" + (f" (running in process {process})" if process else ""),
-            way_out="wait until it has finished" if process else f"hsmctl operation resume {name}, or abandon it",
+            why=f"{name}: {operation.plan.title}" + (f" (running {where})" if where else ""),
+            way_out="wait until it has finished" if where else f"hsmctl operation resume {name}, or abandon it",
         )
 
     def _running(self, operation: Operation, playbook: Playbook) -> OperationRun:
         return OperationRun(
-            operation=operation, playbook=playbook, clock=self.clock, journal=self.journal, cluster=self.cluster
+            operation=operation,
+            playbook=playbook,
+            clock=self.clock,
+            journal=self.journal,
+            cluster=self.cluster,
+            confirm_lock=lambda: self.locks.confirm(operation.plan.target),
         )
 
     def _check_fresh(self, plan: Plan) -> None:

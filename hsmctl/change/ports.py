@@ -26,23 +26,35 @@ class Journal(Protocol):
 
 
 class Locks(Protocol):
-    """Locks that let only one process of this machine change a cluster."""
+    """Locks that let only one process change a cluster: of this machine, or with a shared state of all machines."""
 
     def hold(self, name: str) -> AbstractContextManager[None]:
         """Hold the lock while the context lasts.
 
         Raises:
-            Conflict: another process of this machine holds it.
+            Conflict: another process holds it.
         """
         ...
 
     def holder(self, name: str) -> int | None:
-        """The id of the process that holds the lock, or None."""
+        """The id of the process of this machine that holds the lock, or None."""
+        ...
+
+    def holder_elsewhere(self, name: str) -> str:
+        """The user and machine that hold the lock; empty unless another machine is seen to hold it."""
+        ...
+
+    def confirm(self, name: str) -> None:
+        """Check that this process still holds the lock.
+
+        Raises:
+            HsmctlError: it has lost the lock, or cannot find out.
+        """
         ...
 
 
 class Holds(Protocol):
-    """The holds set on this machine; holds of other machines are not visible."""
+    """The holds set on this machine, or with a shared state on any machine."""
 
     def all(self) -> tuple[Hold, ...]:
         """All holds, sorted by cluster.

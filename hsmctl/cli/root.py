@@ -31,6 +31,8 @@ _SECTIONS: Mapping[str, Mapping[str, str]] = {
         "hsm": "List, add, replace and remove HSMs.",
         "backup": "Manage backups.",
         "operation": "List, resume and abandon changes that were started.",
+        "team": "Share locks, holds and operations through S3.",
+        "journal": "Verify the record of all changes.",
     },
     "Keys": {
         "key": "Manage, use, copy and check keys.",
@@ -69,6 +71,8 @@ MODULES: Mapping[str, str] = {
     "hsm": "hsmctl.cluster.commands.hsm",
     "backup": "hsmctl.cluster.commands.backup",
     "operation": "hsmctl.cli.commands.operation",
+    "team": "hsmctl.team.commands.team",
+    "journal": "hsmctl.team.commands.journal",
     "key": "hsmctl.key.commands.key",
     "token": "hsmctl.key.commands.token",
     "user": "hsmctl.access.commands.user",

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
-from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import ContextKind, Flags, Settings
 from hsmctl.cli.output import Format, Output
@@ -89,6 +89,15 @@ class Session:
         from hsmctl.base.settings_loader import folders
 
         return self.connected(folders(self.environ))
+
+    @property
+    def stored(self) -> Hsmctl:
+        """The façade for holds and earlier checks: the context's, or this machine's if it cannot be loaded."""
+        try:
+            return self.hsmctl
+        except HsmctlError as error:
+            self.out.say(f"a shared state is not used: {error}")
+            return self.unbound
 
     @property
     def flags(self) -> Flags:

@@ -42,6 +42,12 @@ class OneLock:
         finally:
             self.held.discard(name)
 
+    def confirm(self, name: str) -> None:
+        """It cannot be lost."""
+
+    def holder_elsewhere(self, name: str) -> str:
+        return ""
+
     def holder(self, name: str) -> int | None:
         return 4711 if name in self.held else None
 

@@ -93,6 +93,7 @@ COMMANDS = {
     "posture.diff@1": ["posture", "diff"],
     "posture.report@1": ["posture", "report", "--out", "{folder}/report.html", "--sign", "{folder}/alice.pem"],
     "posture.verify@1": ["posture", "verify", "{folder}/report.html"],
+    "journal.verify@1": ["journal", "verify"],
     "user.list@1": ["user", "list"],
     "sync.coverage@1": ["sync", "check", "--via", "login"],
     "client.list@1": ["client", "list"],
@@ -116,6 +117,8 @@ ON_A_TOKEN = {
     *("key.cert.export@1", "key.issue@1"),
 }
 """Answers that need a real token; tests/support/key_token.py checks them against their schemas."""
+IN_A_TEAM = {"team.status@1", "team.unlock@1", "team.offline@1"}
+"""Answers that need a shared state; tests/team checks them against their schemas."""
 
 
 def views() -> Iterator[View[Any]]:
@@ -128,7 +131,7 @@ def views() -> Iterator[View[Any]]:
 
 
 def test_every_answer_has_a_shipped_schema() -> None:
-    pinned = {*COMMANDS, *ON_A_TOKEN}
+    pinned = {*COMMANDS, *ON_A_TOKEN, *IN_A_TEAM}
     assert {view.schema for view in views()} == pinned
     assert {path.stem for path in FOLDER.iterdir()} == pinned
 

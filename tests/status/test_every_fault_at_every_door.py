@@ -65,6 +65,7 @@ cloud-slow           0 0 0 0 0
 region-down          3 3 3 3 3
 kms-denied           6 6 0 0 0  KMS stores
 metrics-denied       6 6 6 0 0  control, health, sessions
+s3-down              0 0 0 0 0
 trail-denied         0 0 0 0 0
 logs-denied          0 0 0 0 0
 net-route            1 1 6 6 0  app1

@@ -232,6 +232,7 @@ FAULTS: dict[str, Fault] = {
     "region-down": _cloud(THROTTLED),
     "kms-denied": _kms,
     "metrics-denied": _metrics,
+    "s3-down": _nothing,
     "trail-denied": _nothing,
     "logs-denied": _nothing,
     "net-route": _network("peering-without-a-route", *ALL),

@@ -9,6 +9,7 @@ import json
 from datetime import datetime
 from pathlib import Path
 
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict
 from hsmctl.base.file_errors import explained
 from hsmctl.base.private_files import write_private
@@ -48,16 +49,9 @@ class FileHolds:
 
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
-        kept = {
-            "v": VERSION,
-            "cluster_id": hold.cluster_id,
-            "reason": hold.reason,
-            "set_at": hold.set_at.isoformat(),
-            "set_by": hold.set_by,
-        }
         path = self._path(hold.cluster_id)
         with explained(path, "written"):
-            write_private(path, json.dumps(kept).encode() + b"\n")
+            write_private(path, hold_text(hold).encode())
 
     def release(self, cluster_id: str) -> None:
         """Delete the hold, if there is one."""
@@ -69,22 +63,38 @@ class FileHolds:
         return self._folder / f"{cluster_id}.json"
 
 
-def _read(path: Path) -> Hold | None:
-    """The hold in a file, or None if the file does not exist."""
+def hold_text(hold: Hold) -> str:
+    """A hold in its stored form."""
+    kept = {"cluster_id": hold.cluster_id, "reason": hold.reason, "set_at": hold.set_at.isoformat()}
+    return json.dumps({"v": VERSION, **kept, "set_by": hold.set_by}) + "\n"
+
+
+def parse_hold(text: str | bytes, name: str) -> Hold:
+    """The hold in a stored text; `name` is its file in errors.
+
+    Raises:
+        Conflict: it is damaged, or a newer hsmctl wrote it.
+    """
     try:
-        kept = json.loads(path.read_bytes())
+        kept = json_document(text)
         if kept["v"] > VERSION:
-            raise Conflict(str(path), f"its format is {kept['v']}, this hsmctl knows up to {VERSION}", "update hsmctl")
+            raise Conflict(name, f"its format is {kept['v']}, this hsmctl knows up to {VERSION}", "update hsmctl")
         return Hold(
             cluster_id=kept["cluster_id"],
             reason=kept["reason"],
             set_at=datetime.fromisoformat(kept["set_at"]),
             set_by=kept["set_by"],
         )
+    except (ValueError, KeyError, TypeError) as error:
+        hint = "repair the file, or delete it to release the hold"
+        raise Conflict(f"the hold in {name} cannot be read", "the file is damaged", hint) from error
+
+
+def _read(path: Path) -> Hold | None:
+    """The hold in a file, or None if the file does not exist."""
+    try:
+        return parse_hold(path.read_bytes(), str(path))
     except FileNotFoundError:
         return None
     except OSError as error:
         raise Conflict(f"the hold in {path} cannot be read", str(error.strerror), "hsmctl doctor") from error
-    except (ValueError, KeyError, TypeError) as error:
-        hint = "repair the file, or delete it to release the hold"
-        raise Conflict(f"the hold in {path} cannot be read", "the file is damaged", hint) from error

@@ -28,7 +28,7 @@ from hsmctl.base.private_files import private_folder
 VERSION = 1
 """The format that this version writes; it also reads all older ones."""
 
-_ACCEPTED = "damage-accepted"
+DAMAGE_ACCEPTED = "damage-accepted"
 _Line = bytes
 
 
@@ -36,7 +36,7 @@ class FileJournal:
     """Implements Journal with one file."""
 
     def __init__(self, path: Path, clock: Clock) -> None:
-        self._path = path
+        self.path = path
         self._clock = clock
 
     def append(self, kind: str, fields: Mapping[str, object]) -> None:
@@ -52,7 +52,7 @@ class FileJournal:
             if last and not last.endswith(b"\n"):
                 last = self._write(descriptor, b"\n", last + b"\n", "recovered", {"torn_bytes": len(last)})
             elif last:
-                _parsed(last, self._path)
+                _parsed(last, self.path)
             self._write(descriptor, b"", last, kind, encoded)
             os.fsync(descriptor)
 
@@ -63,12 +63,17 @@ class FileJournal:
             Conflict: a record was written by a newer hsmctl.
         """
         for line in self._lines():
-            if (record := _parsed(line, self._path)) is not None:
+            if (record := _parsed(line, self.path)) is not None:
                 yield record
+
+    def size(self) -> int:
+        """The bytes written so far."""
+        with explained(self.path, "read"):
+            return self.path.stat().st_size if self.path.exists() else 0
 
     def accept(self, lines: Collection[int]) -> None:
         """Record that these damaged or changed lines are known, so that they are not reported any more."""
-        self.append(_ACCEPTED, {"lines": list(lines)})
+        self.append(DAMAGE_ACCEPTED, {"lines": list(lines)})
 
     def damaged(self) -> tuple[int, ...]:
         """The numbers, from 1, of lines that cannot be read or are not what was written."""
@@ -81,20 +86,20 @@ class FileJournal:
         """
         wrong, number = list[int](), 0
         for number, line in enumerate(self._lines(), 1):
-            record = _parsed(line, self._path)
+            record = _parsed(line, self.path)
             if record is None and line.endswith(b"\n"):
                 wrong.append(number)
             elif record is not None and record["kind"] == "recovered" and wrong[-1:] == [number - 1]:
                 wrong.pop()
             elif record is not None:
                 wrong = _not_accepted(wrong, record)
-        return tuple(wrong) if number or not self._path.exists() else (1,)
+        return tuple(wrong) if number or not self.path.exists() else (1,)
 
     def broken(self) -> tuple[int, ...]:
         """The numbers, from 1, of lines whose stored hash does not match the line before them."""
         previous, wrong = b"", list[int]()
         for number, line in enumerate(self._lines(), 1):
-            record = _parsed(line, self._path)
+            record = _parsed(line, self.path)
             if record is not None and record.get("previous") != _digest(previous):
                 wrong.append(number)
             elif record is not None:
@@ -103,9 +108,9 @@ class FileJournal:
         return tuple(wrong)
 
     def _lines(self) -> Iterator[_Line]:
-        with explained(self._path, "read"):
+        with explained(self.path, "read"):
             try:
-                stream = self._path.open("rb")
+                stream = self.path.open("rb")
             except FileNotFoundError:
                 return
             with stream:
@@ -114,9 +119,9 @@ class FileJournal:
     @contextmanager
     def _locked(self) -> Iterator[int]:
         """The open file, locked until the context ends."""
-        with explained(self._path, "written"):
-            private_folder(self._path.parent)
-            descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        with explained(self.path, "written"):
+            private_folder(self.path.parent)
+            descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
                 yield descriptor
@@ -125,17 +130,32 @@ class FileJournal:
 
     def _write(self, descriptor: int, before: bytes, previous: _Line, kind: str, fields: Mapping[str, object]) -> _Line:
         """Append `before` and one record; returns the record's line."""
-        stamp = {"v": VERSION, "kind": kind, "at": plain(self._clock.now()), **_who(), "previous": _digest(previous)}
-        line = json.dumps({**stamp, **fields, **stamp}, separators=(",", ":")).encode() + b"\n"
+        record = new_record(kind, fields, self._clock, previous=_digest(previous))
+        line = json.dumps(record, separators=(",", ":")).encode() + b"\n"
         left = memoryview(before + line)
         while left:
             left = left[os.write(descriptor, left) :]
         return line
 
 
+def new_record(kind: str, fields: Mapping[str, object], clock: Clock, **links: object) -> dict[str, object]:
+    """A record with its time and author, which no field can replace.
+
+    Raises:
+        TypeError: a field holds a secret, or a type that the journal cannot store.
+    """
+    stamp = {"v": VERSION, "kind": kind, "at": plain(clock.now()), **_who(), **links}
+    return {**stamp, **{name: plain(value) for name, value in fields.items()}, **stamp}
+
+
+def operator_name() -> str:
+    """The user who runs hsmctl, also through sudo."""
+    return os.environ.get("SUDO_USER") or _user_name(os.getuid())
+
+
 def _not_accepted(wrong: list[int], record: Mapping[str, object]) -> list[int]:
     """The lines without those that this record accepts."""
-    known = record.get("lines") if record["kind"] == _ACCEPTED else None
+    known = record.get("lines") if record["kind"] == DAMAGE_ACCEPTED else None
     return [each for each in wrong if each not in known] if isinstance(known, list) else wrong
 
 

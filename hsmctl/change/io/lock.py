@@ -53,6 +53,13 @@ class FileLocks:
             return None
         return pid
 
+    def holder_elsewhere(self, name: str) -> str:  # noqa: ARG002 - the interface
+        """Empty: other machines do not use these files."""
+        return ""
+
+    def confirm(self, name: str) -> None:
+        """A file lock cannot be lost while its process lives."""
+
     def _path(self, name: str) -> Path:
         return self._folder / f"{quote(name, safe='')}.lock"
 

@@ -19,8 +19,17 @@ from hsmctl.base.text_format import numbered
 from hsmctl.change.io.journal import FileJournal
 
 JOURNAL = "journal.jsonl"
-_FILES = (JOURNAL, "history.sqlite", "breaker.json", "breaker.key", "ui.json", "holds/*", "ceremony/*/*")
-_FOLDERS = ("locks", "holds", "ceremony", "ceremony/*")
+_FILES = (
+    JOURNAL,
+    "history.sqlite",
+    "breaker.json",
+    "breaker.key",
+    "ui.json",
+    "holds/*",
+    "ceremony/*/*",
+    "team/*.sqlite",
+)
+_FOLDERS = ("locks", "holds", "ceremony", "ceremony/*", "team")
 _LEAST_FREE = 1 << 20
 """Bytes that must be free on the disk, so that changes can be recorded."""
 

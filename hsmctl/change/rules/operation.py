@@ -61,6 +61,8 @@ class StepRecord:
     started_at: datetime | None = None
     uptime: float | None = None
     """Seconds on the machine's monotonic clock when it started; older journals do not have it."""
+    machine: str = ""
+    """The machine that started it; empty without a shared state."""
 
     @property
     def changed(self) -> bool:
@@ -82,6 +84,8 @@ class Operation:
     os_user: str = ""
     reason: str = ""
     """Why it was abandoned."""
+    machine: str = ""
+    """The machine that started or last resumed it; empty without a shared state."""
 
     @property
     def found(self) -> dict[str, str]:
@@ -154,13 +158,18 @@ def _begin(told: dict[str, Operation], name: str, record: Mapping[str, Any]) -> 
         updated_at=moment,
         caller=str(record.get("caller", "")),
         os_user=str(record.get("os_user", "")),
+        machine=str(record.get("machine", "")),
     )
 
 
 def _after(operation: Operation, record: Mapping[str, Any]) -> Operation:
     """Apply one record to the operation; unknown kinds change nothing."""
     operation = replace(operation, updated_at=_moment(record) or operation.updated_at)
-    kind = record["kind"]
+    kind, machine = record["kind"], str(record.get("machine", ""))
+    if kind == "operation-resumed":
+        return replace(operation, machine=machine)
+    if machine != operation.machine and kind != "operation-abandoned":
+        return operation  # a late record of a machine from which another one has taken the operation over
     if kind in _STATES:
         return replace(operation, state=_STATES[kind], reason=str(record.get("reason", "")))
     if kind in _STEPS and 1 <= record["number"] <= len(operation.steps):
@@ -184,6 +193,7 @@ def _started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
         error="",
         started_at=_moment(record),
         uptime=None if uptime is None else float(uptime),
+        machine=str(record.get("machine", "")),
     )
 
 

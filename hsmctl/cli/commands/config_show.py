@@ -74,6 +74,8 @@ class ContextDetails:
     clients: tuple[ClientSettings, ...]
     ssh_config: str | None
     deep_allow: tuple[str, ...]
+    state: str | None
+    """The shared state of a team."""
     protect: bool
     read_only: bool
     price_per_hour: str | None
@@ -108,6 +110,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         clients=tuple(map(_client, context.clients)),
         ssh_config=str(context.ssh_config) if context.ssh_config else None,
         deep_allow=context.deep_allow,
+        state=str(context.state) if context.state else None,
         protect=context.protect,
         read_only=context.read_only,
         price_per_hour=None if context.price_per_hour is None else str(context.price_per_hour),

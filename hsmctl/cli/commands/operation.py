@@ -30,6 +30,8 @@ class OperationRow:
     """open, finished, refused (nothing was changed) or abandoned."""
     pid: int | None
     """The process on this machine that is running it."""
+    running_elsewhere: str | None
+    """The user and machine that are running it, if that is another machine."""
     steps_done: int
     steps_total: int
     started_at: datetime | None
@@ -70,7 +72,7 @@ def list_operations(session: Session, *, whole: bool) -> int:
     """List open operations, newest first."""
     operations = session.hsmctl.operations
     found = [each for each in _ours(session) if whole or each.state is OperationState.OPEN]
-    rows = tuple(_row(each, operations.holder(each)) for each in reversed(found))
+    rows = tuple(_row(each, operations.holder(each), operations.running_elsewhere(each)) for each in reversed(found))
     return session.show(LIST, rows, warnings=operations.lost())
 
 
@@ -80,7 +82,8 @@ def show_operation(session: Session, operation: str) -> int:
     """Show the steps of an operation; the first or last characters of its id are enough."""
     operations = session.hsmctl.operations
     found = operations.find(operation)
-    return session.show(SHOW, _shown(found, operations.holder(found)), region=found.plan.region)
+    shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
+    return session.show(SHOW, shown, region=found.plan.region)
 
 
 @verb("resume", "hsmctl operation resume 01KAT3", "hsmctl operation resume 01KAT3 --confirm r5t6y2")
@@ -126,13 +129,14 @@ def _ours(session: Session) -> list[Operation]:
     return [each for each in every if account is None or each.plan.account in ("", account)]
 
 
-def _row(operation: Operation, pid: int | None) -> OperationRow:
+def _row(operation: Operation, pid: int | None, elsewhere: str) -> OperationRow:
     return OperationRow(
         operation_id=operation.operation_id,
         title=operation.plan.title,
         target=operation.target,
         state=operation.state,
         pid=pid,
+        running_elsewhere=elsewhere or None,
         steps_done=len(operation.steps) - len(operation.left),
         steps_total=len(operation.steps),
         started_at=operation.started_at,
@@ -141,9 +145,9 @@ def _row(operation: Operation, pid: int | None) -> OperationRow:
     )
 
 
-def _shown(operation: Operation, pid: int | None) -> OperationShown:
+def _shown(operation: Operation, pid: int | None, elsewhere: str = "") -> OperationShown:
     return OperationShown(
-        operation=_row(operation, pid),
+        operation=_row(operation, pid, elsewhere),
         region=operation.plan.region,
         account=operation.plan.account,
         caller=operation.caller or None,
@@ -160,11 +164,13 @@ def _step(record: StepRecord) -> StepShown:
 
 
 def _state(row: OperationRow) -> str:
+    if row.running_elsewhere:
+        return f"running as {row.running_elsewhere}"
     return f"running as process {row.pid}" if row.pid else row.state
 
 
 def _mark(row: OperationRow) -> Mark:
-    return Mark.PENDING if row.pid else OPERATIONS[row.state]
+    return Mark.PENDING if row.pid or row.running_elsewhere else OPERATIONS[row.state]
 
 
 def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:
@@ -196,7 +202,7 @@ def _show_lines(shown: OperationShown, page: Page) -> Iterator[str]:
     )
     yield ""
     yield from _step_lines(shown)
-    if row.state == OperationState.OPEN and not row.pid:
+    if _state(row) == OperationState.OPEN:
         yield ""
         yield f"resume it with: hsmctl operation resume {row.operation_id}"
 

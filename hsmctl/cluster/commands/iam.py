@@ -7,10 +7,12 @@ from dataclasses import dataclass
 
 import click
 
+from hsmctl.base.state_url import state_url
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement, policy
+from hsmctl.cluster.rules.iam_state import state_statements
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,10 +34,24 @@ class Policy:
 @click.option("--only", metavar="CLUSTER", default="*", help="Limit the policy to this cluster, where IAM allows it.")
 @click.option("--tag", metavar="KEY", default="", help="Allow only backups and new clusters with this tag.")
 @click.option("--partition", default="aws", show_default=True, help="AWS partition: aws, aws-us-gov or aws-cn.")
-def show_policy(session: Session, role: str, account: str, within: str, only: str, tag: str, partition: str) -> int:
+@click.option("--state", metavar="s3://BUCKET/PREFIX", help="Allow this shared state. Default: that of the context.")
+@click.option("--state-key", metavar="ARN", default="*", help="Limit the policy to this KMS key of the shared state.")
+def show_policy(
+    session: Session,
+    role: str,
+    account: str,
+    within: str,
+    only: str,
+    tag: str,
+    partition: str,
+    state: str | None,
+    state_key: str,
+) -> int:
     """Print the least-privilege IAM policy of a role. Needs no AWS access."""
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
     statements = policy(PolicyRole(role), scope)
+    if url := state_url(state, "--state") if state else session.stored.context.state:
+        statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
     return session.show_local(POLICY, Policy(role=role, statements=statements))
 
 

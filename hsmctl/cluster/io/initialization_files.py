@@ -21,6 +21,7 @@ from hsmctl.base.private_files import private_folder, write_private
 from hsmctl.cluster.rules.initialization import Initialization
 
 VERSION = 1
+TRANSCRIPT = "transcript.txt"
 
 
 class FileInitializationStore:
@@ -38,7 +39,7 @@ class FileInitializationStore:
         """
         path = self._path(cluster_id, "ceremony.json")
         try:
-            kept = json.loads(path.read_bytes())
+            kept = json.loads(self._stored(cluster_id, path.name))
             version = kept.pop("v")
             if version > VERSION:
                 raise Conflict(
@@ -59,7 +60,7 @@ class FileInitializationStore:
         """Store the progress durably."""
         at = ceremony.submitted_at
         kept = {"v": VERSION, **asdict(ceremony), "submitted_at": None if at is None else at.isoformat()}
-        self._write(ceremony.cluster_id, "ceremony.json", json.dumps(kept, indent=2) + "\n")
+        self.keep(ceremony.cluster_id, {"ceremony.json": json.dumps(kept, indent=2) + "\n"})
 
     def keep(self, cluster_id: str, documents: Mapping[str, str]) -> None:
         """Store documents by name."""
@@ -71,15 +72,17 @@ class FileInitializationStore:
         path = self._path(cluster_id, name)
         with explained(path, "read"):
             try:
-                return path.read_text()
+                return self._stored(cluster_id, name)
             except FileNotFoundError:
                 return None
 
     def note(self, cluster_id: str, line: str) -> None:
         """Add a line to the transcript, with the time and the local user."""
-        path = self._path(cluster_id, "transcript.txt")
         who = os.environ.get("SUDO_USER") or getpass.getuser()
-        text = f"{self._clock.now():%Y-%m-%dT%H:%M:%SZ} {who} {line}\n"
+        self._extend_transcript(cluster_id, f"{self._clock.now():%Y-%m-%dT%H:%M:%SZ} {who} {line}\n")
+
+    def _extend_transcript(self, cluster_id: str, text: str) -> None:
+        path = self._path(cluster_id, TRANSCRIPT)
         with explained(path, "written"):
             private_folder(path.parent)
             descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -91,7 +94,10 @@ class FileInitializationStore:
 
     def transcript(self, cluster_id: str) -> tuple[str, ...]:
         """The transcript's lines."""
-        return tuple((self.document(cluster_id, "transcript.txt") or "").splitlines())
+        return tuple((self.document(cluster_id, TRANSCRIPT) or "").splitlines())
+
+    def _stored(self, cluster_id: str, name: str) -> str:
+        return self._path(cluster_id, name).read_text()
 
     def _write(self, cluster_id: str, name: str, text: str) -> None:
         path = self._path(cluster_id, name)

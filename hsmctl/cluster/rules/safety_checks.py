@@ -88,7 +88,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     if isinstance(hold, Failed):
         return _unknown(base, hold)
     if hold.value is None:
-        return replace(base, holds=True, why="this machine has no hold on it")
+        return replace(base, holds=True, why="no hold is recorded")
     return replace(base, why=f"{hold.value.set_by} since {hold.value.set_at:%Y-%m-%d %H:%M}: {hold.value.reason}")
 
 

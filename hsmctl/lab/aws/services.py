@@ -19,6 +19,7 @@ from hsmctl.lab.aws.moto_overrides import caller_arn, gaps
 from hsmctl.lab.aws.moto_service import MotoService
 from hsmctl.lab.aws.protocol import AwsService
 from hsmctl.lab.aws.router import Before, Gap, Router, accept_all
+from hsmctl.lab.aws.state_bucket import create_state_bucket
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.audit_log import AuditTrail
 
@@ -47,6 +48,7 @@ def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: 
         MotoJournal(folder.aws / "moto.jsonl"),
         {
             "ec2": NetworkMirror(vpc, clusters),
+            "s3": partial(create_state_bucket, vpc),
             "logs": AuditMirror(vpc, sources.audit),
             "monitoring": MetricMirror(vpc, clusters, sources.counts, clock),
         },

@@ -51,6 +51,8 @@ class AwsFaults:
                 case name if _DENIED.get(name) == service:
                     said = f"User is not authorized to perform: {operation} because no policy allows it"
                     raise AwsError("AccessDenied" if service in _XML_SERVICES else "AccessDeniedException", said, 400)
+                case "s3-down" if service == "s3":
+                    raise AwsError("ServiceUnavailable", "Service is unable to handle request.", 503)
                 case "region-down" if region == (fault.region or self._home):
                     raise AwsError("ServiceUnavailable", f"The service is unavailable in {region}.", 503)
 

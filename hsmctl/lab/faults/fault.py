@@ -116,6 +116,7 @@ _KINDS = (
     FaultKind("cloud-slow", _CLOUD, (Parameter.SECONDS,), "AWS answers every call with a delay.", 5),
     FaultKind("create-late", _CLOUD, (Parameter.SECONDS,), "AWS creates clusters and HSMs, but answers late.", 90),
     FaultKind("region-down", _CLOUD, (Parameter.REGION,), "All AWS services of a region are unavailable."),
+    FaultKind("s3-down", _CLOUD, (), "S3 is unavailable, and with it the shared state of a team."),
     FaultKind("kms-denied", _CLOUD, (), "IAM denies every call to KMS."),
     FaultKind("metrics-denied", _CLOUD, (), "IAM denies every call to CloudWatch."),
     FaultKind("trail-denied", _CLOUD, (), "IAM denies every call to CloudTrail."),

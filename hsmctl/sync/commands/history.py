@@ -79,7 +79,7 @@ _SINCE = click.option(
 @click.argument("scope", required=False, metavar="[CLUSTER]")
 @_SINCE
 def show_history(session: Session, scope: str | None, since: str) -> int:
-    """List the checks that were made on this machine, oldest first."""
+    """List the checks of this machine, or of the whole team, oldest first."""
     return session.show_local(HISTORY, tuple(map(_check, _checks(session, scope, since))))
 
 
@@ -100,7 +100,7 @@ def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck,
     Raises:
         Conflict: there are checks, but none of this scope.
     """
-    history, begin = session.unbound.history, session.unbound.clock.now() - _age(since)
+    history, begin = session.stored.history, session.unbound.clock.now() - _age(since)
     found = history.checks(scope, begin)
     if scope and not found and (others := history.checks(None, begin)):
         known = ", ".join(dict.fromkeys(check.scope for check in others))

@@ -25,7 +25,7 @@ class HoldRow:
     reason: str
     set_at: datetime
     set_by: str
-    """The user account on this machine."""
+    """The user account that set it."""
 
 
 _REASON = click.option("--reason", metavar="TEXT", required=True, help="Reason (logged).")
@@ -39,13 +39,13 @@ def put(session: Session, cluster: str, reason: str) -> int:
 
     Use it when an HSM may hold the only copy of a key.
     """
-    return session.show_local(SET, _row(session.unbound.hold.put(cluster, reason)))
+    return session.show_local(SET, _row(session.stored.hold.put(cluster, reason)))
 
 
 @verb("list", "hsmctl sync hold list", "hsmctl sync hold list -o json")
 def list_holds(session: Session) -> int:
-    """List the clusters that are on hold on this machine."""
-    return session.show_local(LIST, tuple(map(_row, session.unbound.hold.all())))
+    """List the clusters that are on hold."""
+    return session.show_local(LIST, tuple(map(_row, session.stored.hold.all())))
 
 
 @verb("release", "hsmctl sync hold release cluster-a2b3c4d5e6f --reason 'all keys are everywhere again'")
@@ -53,7 +53,7 @@ def list_holds(session: Session) -> int:
 @_REASON
 def release(session: Session, cluster: str, reason: str) -> int:
     """Release the hold of a cluster."""
-    return session.show_local(RELEASED, _row(session.unbound.hold.release(cluster, reason)))
+    return session.show_local(RELEASED, _row(session.stored.hold.release(cluster, reason)))
 
 
 noun = Noun("hold", "Put clusters on hold, so that nothing is removed.", put, list_holds, release)

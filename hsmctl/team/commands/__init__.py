@@ -1,0 +1,1 @@
+"""The commands `team` and `journal`."""
