@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from hsmctl.access.approvals import ApprovalRequest, Approvals
 from hsmctl.base.secret import Secret
 from hsmctl.change.rules.plan import Step
+from hsmctl.host.change_preconditions import AdminAccess
 from hsmctl.host.cli_hosts import ConsoleService
-from hsmctl.host.cli_ports import Approval, ConsoleSession, SigningKey, SigningKeys
+from hsmctl.host.cli_ports import Approval, Console, ConsoleSession, SigningKey, SigningKeys
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role
 from hsmctl.token.ports import Login
@@ -34,8 +36,7 @@ class Admins:
             Unreachable: no answer or no approval in time. An interrupted change may have happened.
         """
         inputs = step.inputs
-        login = Login(inputs["admin"], self.ask(f"password of {inputs['admin']}"))
-        factor = self._factor(inputs["admin_key"])
+        login, factor = self._login(inputs["admin"]), self._factor(inputs["admin_key"])
         with self.console.open(inputs["cluster_id"], inputs["host"]) as console:
             yield f"logging in as {login.user} on {console.host}"
             with console.login(login, Role.ADMIN, factor) as session:
@@ -43,6 +44,19 @@ class Admins:
                 if service is not None:
                     approval = yield from self.approvals.collect(console, session, _request(step, service))
                 act(session, approval)
+
+    @contextmanager
+    def logged_in(self, access: AdminAccess) -> Iterator[tuple[Console, ConsoleSession]]:
+        """A session of the admin for reading; raises Denied if the login is refused."""
+        login, factor = self._login(access.admin), self._factor(access.admin_key)
+        with (
+            self.console.open(access.cluster_id, access.host) as console,
+            console.login(login, Role.ADMIN, factor) as session,
+        ):
+            yield console, session
+
+    def _login(self, admin: str) -> Login:
+        return Login(admin, self.ask(f"password of {admin}"))
 
     def _factor(self, key: str) -> SigningKey | None:
         """The admin's MFA key, if one is given."""

@@ -45,6 +45,22 @@ _REFUSED = frozenset(
         "ValidationException",
     }
 )
+_KMS_HINTS = {
+    f"{code}Exception": hint
+    for hint, codes in {
+        "hsmctl kms store preflight": "CloudHsmClusterInUse CloudHsmClusterInvalidConfiguration "
+        "CloudHsmClusterNotActive CloudHsmClusterNotFound IncorrectTrustAnchor",
+        "use a cluster that was restored from a backup of the key store's cluster": "CloudHsmClusterNotRelated",
+        "hsmctl kms store list": "CustomKeyStoreInvalidState CustomKeyStoreNameInUse CustomKeyStoreNotFound",
+        "hsmctl kms key list": "AlreadyExists CustomKeyStoreHasCMKs Disabled InvalidArn KMSInvalidState NotFound",
+        "import the key that this KMS key had before, or create a new KMS key": "IncorrectKeyMaterial",
+        "import the key again": "ExpiredImportToken InvalidCiphertext InvalidImportToken",
+        "check the quotas of KMS in Service Quotas": "LimitExceeded",
+        "correct the value": "InvalidAliasName MalformedPolicyDocument Tag UnsupportedOperation Validation",
+    }.items()
+    for code in codes.split()
+}
+"""The next step after each refusal of KMS."""
 _PROFILE = "correct the profile in ~/.aws/config"
 _REGIONS = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
 _CREDENTIALS = "check the profile, or log in again: aws sso login"
@@ -128,6 +144,8 @@ def _refusal(action: str, error: ClientError) -> HsmctlError:
         return Denied(NOT_ENABLED, why, _REGIONS)
     if code in _FOREIGN:
         return Denied(UNKNOWN_CREDENTIALS, why, _CREDENTIALS)
+    if action.startswith("kms:") and code in _KMS_HINTS:
+        return Conflict(f"{action} refused", ": ".join(filter(None, (code, why))), _KMS_HINTS[code])
     if code in _REFUSED:
         return Conflict(f"{action} refused", why or code, "hsmctl cluster list")
     if metadata["HTTPStatusCode"] == 501:

@@ -112,6 +112,11 @@ class Aws:
         """A cloudhsmv2 client for changes: it repeats a request only if AWS throttled it."""
         return self._changing()
 
+    def changing_client(self, service: str) -> ThrottlingRetry:
+        """The same for another AWS service in the session's region."""
+        endpoint_url = self._endpoint_url if self._local else None
+        return ThrottlingRetry(self._connect(service, self.plane.region, endpoint_url, 1, _CHANGE_SECONDS))
+
     def plane_in(self, region: str, tries: int) -> CloudHsmPlane:
         """The cloudhsmv2 service of another region."""
         client = self._connect("cloudhsmv2", region, self._endpoint_url if self._local else None, tries)

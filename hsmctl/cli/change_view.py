@@ -161,8 +161,9 @@ def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
 
 
 def _new_names(change: CompletedChange) -> list[str]:
-    """The ids of the new HSMs or backups; without any, the target of the change."""
+    """The ids of the new HSMs, backups, key stores or KMS keys; without any, the target of the change."""
     made = [value for value in change.found.values() if value.startswith(("hsm-", "backup-"))]
+    made += [change.found[name] for name in ("key_store_id", "kms_key_id") if name in change.found]
     return made or [change.target]
 
 

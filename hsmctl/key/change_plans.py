@@ -35,6 +35,7 @@ from hsmctl.key.rules.change_steps import (
     key_of_inputs,
     rename_record,
 )
+from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
 from hsmctl.token.ports import Token
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_purpose import USES
@@ -103,7 +104,8 @@ class KeyChange:
         steps = tuple(delete_step(key, replica.name, uri(key)) for key in chosen)
         held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
         must = (*held, *(self._disabled_long_enough(key, at, now) for key in chosen))
-        return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, (scope.way_back,))
+        warnings = (scope.way_back, *import_warnings(self.journal.records(), chosen))
+        return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Remove all uses from keys, so that remaining users notice; the journal keeps the uses.
@@ -190,6 +192,7 @@ class KeyChange:
         found = self.door.look(scope.replicas, seconds, look)
         if not found.chosen:
             raise Conflict("no matching key", f"no key on {found.replica.name} matches", "hsmctl key list")
+        check_no_backing_key(found.chosen)
         return found
 
     def _not_on_hold(self, cluster_id: str) -> Precondition:

@@ -57,6 +57,10 @@ class CloudTrail(Protocol):
         """
         ...
 
+    def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
+        """The events of KMS."""
+        ...
+
     def of_resource(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
         """The events that name a resource, such as an interface or a security group.
 

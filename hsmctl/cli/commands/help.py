@@ -48,8 +48,13 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
         case ("schema", name):
             return _write(session, schema(SCHEMAS, name))
         case (name,) if name in (page.topic for page in topics(MANUAL)):
-            return _write(session, (MANUAL / f"{name}.md").read_text())
+            return show_page(session, name)
     return _write(session, _help_of_command(topic))
+
+
+def show_page(session: Session, name: str) -> int:
+    """Print a page of the manual."""
+    return _write(session, (MANUAL / f"{name}.md").read_text())
 
 
 def topics(folder: Path) -> tuple[Topic, ...]:

@@ -57,7 +57,7 @@ def create(
         mode=(mode or "").upper(),
         network_type=(network_type or "").upper(),
         retention_days=retention,
-        tags=_tags(tags),
+        tags=parse_tags(tags),
         backup=backup,
     )
     return run_change(session, wish, lambda: session.hsmctl.changes.plan_create(wanted, waivers))
@@ -105,7 +105,7 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
 def tag(session: Session, cluster: str, tags: tuple[str, ...], wish: ChangeOptions) -> int:
     """Set tags of a cluster."""
     return run_change(
-        session, wish, lambda: session.hsmctl.changes.plan_tag(session.hsmctl.cluster.only(cluster), _tags(tags))
+        session, wish, lambda: session.hsmctl.changes.plan_tag(session.hsmctl.cluster.only(cluster), parse_tags(tags))
     )
 
 
@@ -154,7 +154,7 @@ def modify(
 verbs = (create, delete, wait, tag, untag, modify)
 
 
-def _tags(words: tuple[str, ...]) -> dict[str, str]:
+def parse_tags(words: tuple[str, ...]) -> dict[str, str]:
     """The tags of `NAME=VALUE` arguments.
 
     Raises:

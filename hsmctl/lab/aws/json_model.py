@@ -29,6 +29,7 @@ _TYPES: Mapping[str, type | tuple[type, ...]] = {
     "map": dict,
     "list": list,
     "string": str,
+    "blob": str,
     "boolean": bool,
     "integer": int,
     "long": int,
@@ -105,6 +106,8 @@ class JsonModel:
                 yield from _size_violations(shape, value, path)
                 for number, item in enumerate(value, 1):
                     yield from self._violations(shape["member"]["shape"], item, f"{path}.{number}.member")
+            case str() if shape["type"] == "blob":
+                yield from _bound_violations(shape, len(value.rstrip("=")) * 3 // 4, "length", "bytes", path)
             case str():
                 yield from _string_violations(shape, value, path)
             case int():

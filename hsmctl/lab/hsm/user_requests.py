@@ -61,6 +61,7 @@ def _users(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
                 "username": user.name,
                 "role": user.role,
                 "locked": user.locked,
+                "logged_in": hsm.is_logged_in(user.name),
                 "mfa": user.mfa,
                 "quorum": user.quorum,
             }

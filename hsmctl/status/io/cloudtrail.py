@@ -19,7 +19,7 @@ from hsmctl.status.rules.timeline import CloudTrailEvent
 _CLOUDHSM = "cloudhsm.amazonaws.com"
 _MAX_PAGES = 40
 """Most pages to read, 50 events each: LookupEvents allows two requests per second and account."""
-_IDS = re.compile(r"\b(?:cluster|hsm|backup|eni|sg|subnet|cks)-[0-9a-z]+\b")
+_IDS = re.compile(r"\b(?:cluster|hsm|backup|eni|sg|subnet|cks)-[0-9a-z]+\b|arn:[a-z-]+:kms:[\w:-]+:key/[\w-]+")
 _STREAM_TIME_DELAY = timedelta(hours=2)
 """CloudWatch Logs may report a stream's last event time this late (API reference: usually within an hour)."""
 
@@ -35,6 +35,10 @@ class AwsCloudTrail:
     def of_service(self, since: datetime, until: datetime) -> CloudTrailEvents:
         """The events of CloudHSM itself."""
         return self._lookup("EventSource", _CLOUDHSM, since, until)
+
+    def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
+        """The events of KMS."""
+        return self._lookup("EventSource", "kms.amazonaws.com", since, until)
 
     def of_resource(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
         """The events that name a resource."""

@@ -14,6 +14,7 @@ from fnmatch import fnmatchcase
 
 from hsmctl.base.evidence import Ok
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, text
+from hsmctl.token.rules.kms_label import is_kms_label
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 NONCE_BYTES = 32
@@ -136,8 +137,7 @@ def _reasons_against(
 ) -> Iterable[tuple[bool, str]]:
     """The possible reasons against using a key, and whether each applies."""
     label = text(key.identity.label)
-    # KMS writes the key's ARN into the label (KMS developer guide, key stores).
-    yield user.lower() == "kmsuser" or (label.startswith("arn:aws") and ":kms:" in label), "it belongs to kmsuser"
+    yield user.lower() == "kmsuser" or is_kms_label(label), "it belongs to kmsuser"
     yield not any(fnmatchcase(label, pattern) for pattern in permission.patterns), "deep_allow does not name it"
     yield "cloudhsm" in replica.address, "it may need a quorum, which CloudHSM's PKCS#11 library does not show"
     yield "trusted" in key.attributes, "it is trusted"
