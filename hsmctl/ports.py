@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.session import Aws
     from hsmctl.base.ports import Clock
     from hsmctl.base.secret import Secret, Source
+    from hsmctl.base.state_url import StateUrl
     from hsmctl.change.ports import Holds, Journal, Locks
     from hsmctl.cluster.ports import (
         AuditLog,
@@ -37,7 +38,10 @@ if TYPE_CHECKING:
     from hsmctl.net.ports import NetworkCache, NetworkReader
     from hsmctl.posture.ports import AccountAccess, AccountRecords, VpcSettings
     from hsmctl.status.ports import CloudTrail
-    from hsmctl.sync.io.history import SqliteHistory
+    from hsmctl.sync.ports import History
+    from hsmctl.team.local_state import LocalState
+    from hsmctl.team.ports import Bucket
+    from hsmctl.team.shared_state import SharedState
     from hsmctl.token.io.agent_tokens import LoginGate
     from hsmctl.token.io.pin_breaker import FileBreaker
     from hsmctl.token.ports import Tokens
@@ -65,32 +69,42 @@ class Ports:
         return SystemClock()
 
     @cached_property
+    def stored(self) -> LocalState | SharedState:
+        """What hsmctl stores: on this machine, or in the bucket of the context's team."""
+        from hsmctl.team.local_state import LocalState
+
+        local, url = LocalState(self._state, self.clock), self._context.state
+        if url is None:
+            return local
+        from hsmctl.team.shared_state import SharedState
+
+        return SharedState(self._context, local, self.bucket(url), lambda: self.aws)
+
+    def bucket(self, url: StateUrl) -> Bucket:
+        """A folder in S3."""
+        from hsmctl.team.io.s3_bucket import S3Bucket
+
+        return S3Bucket(url, lambda: self.aws.quick_client("s3"), self.clock)
+
+    @cached_property
     def journal(self) -> Journal:
         """The append-only record of changes."""
-        from hsmctl.change.io.journal import FileJournal
-
-        return FileJournal(self._state / "journal.jsonl", self.clock)
+        return self.stored.journal
 
     @cached_property
     def locks(self) -> Locks:
-        """The locks of clusters on this machine."""
-        from hsmctl.change.io.lock import FileLocks
-
-        return FileLocks(self._state / "locks")
+        """The locks of clusters."""
+        return self.stored.locks
 
     @cached_property
     def holds(self) -> Holds:
-        """Holds on clusters, kept on this machine."""
-        from hsmctl.change.io.hold_files import FileHolds
-
-        return FileHolds(self._state / "holds")
+        """Holds on clusters."""
+        return self.stored.holds
 
     @cached_property
-    def history(self) -> SqliteHistory:
-        """The sync checks made on this machine."""
-        from hsmctl.sync.io.history import SqliteHistory
-
-        return SqliteHistory(self._state / "history.sqlite")
+    def history(self) -> History:
+        """Earlier sync checks."""
+        return self.stored.history
 
     @cached_property
     def breaker(self) -> FileBreaker:
@@ -203,10 +217,8 @@ class Ports:
 
     @cached_property
     def ceremonies(self) -> InitializationStore:
-        """Initializations of clusters, kept on this machine."""
-        from hsmctl.cluster.io.initialization_files import FileInitializationStore
-
-        return FileInitializationStore(self._state / "ceremony", self.clock)
+        """Initializations of clusters."""
+        return self.stored.ceremonies
 
     @cached_property
     def hosts(self) -> HostConnections:

@@ -206,10 +206,9 @@ class ReadingServices(Connection):
     @cached_property
     def team(self) -> TeamService:
         """The state that a team shares, and the journal."""
-        from hsmctl.team.local_state import LocalState
         from hsmctl.team.team import TeamService
 
-        return TeamService(LocalState(self.settings.state_folder, self.clock), self.check_may_write)
+        return TeamService(self.ports.stored, self.check_may_write)
 
     @cached_property
     def logins(self) -> LoginService:

@@ -26,7 +26,14 @@ from hsmctl.base.text_format import shell_word
 LAB = "lab"
 """The reserved name of the context of the lab."""
 
-VARIABLES = ("HSMCTL_CONTEXT", "HSMCTL_CONFIG", "HSMCTL_STATE_HOME", "HSMCTL_LAB_HOME", "HSMCTL_SOFTHSM")
+VARIABLES = (
+    "HSMCTL_CONTEXT",
+    "HSMCTL_CONFIG",
+    "HSMCTL_STATE_HOME",
+    "HSMCTL_LAB_HOME",
+    "HSMCTL_SOFTHSM",
+    "HSMCTL_SHARED_STATE",
+)
 """The environment variables of hsmctl."""
 
 _TOP = ("default_context", "context", "ui")
@@ -43,7 +50,7 @@ def load(flags: Flags, environ: Mapping[str, str] = os.environ) -> Settings:
     name = chosen(flags, environ)
     context = load_lab_context(settings).context if name == LAB else _configured(name, config_path(environ))
     typed = {key: value for key in ("profile", "region", "endpoint_url") if (value := getattr(flags, key)) is not None}
-    return replace(settings, context=replace(_with_endpoint(context, environ), **typed))
+    return replace(settings, context=replace(_with_state(_with_endpoint(context, environ), environ), **typed))
 
 
 def folders(environ: Mapping[str, str] = os.environ) -> Settings:
@@ -144,6 +151,19 @@ def _with_endpoint(context: Context, environ: Mapping[str, str]) -> Context:
     if context.endpoint_url or environ.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "").lower() == "true":
         return context
     return replace(context, endpoint_url=environ.get("AWS_ENDPOINT_URL") or None)
+
+
+def _with_state(context: Context, environ: Mapping[str, str]) -> Context:
+    """The context with the shared state of the environment; it cannot replace one that the context names."""
+    if not (text := environ.get("HSMCTL_SHARED_STATE")):
+        return context
+    from hsmctl.base.state_url import state_url
+
+    url = state_url(text, "HSMCTL_SHARED_STATE")
+    if context.state not in (None, url):
+        why = f"context {context.name} has its locks and holds in {context.state}"
+        raise UsageError("HSMCTL_SHARED_STATE", why, "unset HSMCTL_SHARED_STATE")
+    return replace(context, state=url)
 
 
 def _named_path(environ: Mapping[str, str], name: str) -> Path | None:

@@ -19,6 +19,7 @@ from hsmctl.base.settings import ContextKind
 
 if TYPE_CHECKING:
     from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+    from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
 _THIS_MACHINE = "local"
@@ -169,6 +170,12 @@ def _account(raw: object, what: str, path: Path) -> str:
     return str(raw)
 
 
+def _state(raw: object, what: str, path: Path) -> StateUrl:
+    from hsmctl.base.state_url import state_url
+
+    return state_url(_string(raw, what, path), what)
+
+
 def _kind(raw: object, what: str, path: Path) -> ContextKind:
     word = _string(raw, what, path)
     if word not in list(ContextKind):
@@ -217,6 +224,7 @@ _KEYS: Mapping[str, _Parser] = {
     "ssh_config": _path,
     "deep_allow": _strings,
     "canary": _flag,
+    "state": _state,
     "protect": _flag,
     "read_only": _flag,
     "price_per_hour": _price,

@@ -138,6 +138,9 @@ def run_with_progress(session: Session, events: Iterator[Event]) -> OperationFin
     except HsmctlError:
         narrator.say_how_to_follow("not finished")
         raise
+    finally:
+        if isinstance(events, Generator):
+            events.close()  # releases the lock
     raise HsmctlError("the operation ended without a result")
 
 

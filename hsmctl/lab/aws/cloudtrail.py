@@ -54,6 +54,8 @@ class EventHistory:
         """Record a request that changes something, and its result."""
         if not changes(call) or call.service == "sts":
             return
+        if call.service == "s3" and "/" in call.path.strip("/"):
+            return  # requests for objects are data events, which the event history does not have
         answered = _answered(call, outcome)
         record = {**self._record(call), **answered}
         follow = [] if "errorCode" in record else list(self._service_events(record))

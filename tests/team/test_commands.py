@@ -1,0 +1,40 @@
+"""The answers of `team`, and the IAM policy for a shared state."""
+
+import json
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import jsonschema
+import pytest
+from team_world import SHARED
+from world import CLUSTER, lab_context
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.cli.commands.help import SCHEMAS
+from hsmctl.team.io import s3_bucket
+
+CHANGES = [("unlock", CLUSTER, "--reason", "stuck"), ("offline", "--reason", "outage")]
+
+
+@pytest.mark.parametrize("words", [("status",), *CHANGES])
+def test_an_answer_matches_its_schema(machine, run, words):
+    with machine("a").ports.locks.hold(CLUSTER):
+        document = run("b", "team", *words, "-o", "json").document
+    jsonschema.validate(document, json.loads((SCHEMAS / f"team.{words[0]}@1.json").read_text()))
+
+
+@pytest.mark.parametrize("words", CHANGES)
+def test_a_change_needs_a_shared_state_a_reason_and_a_context_that_allows_it(run, words):
+    assert "hsmctl help team" in run("a", "team", *words, context=lab_context()).err
+    assert run("a", "team", *words[:-1], " ").code == ExitCode.USAGE
+    assert run("a", "team", *words, context=replace(SHARED, read_only=True)).code == ExitCode.DENIED
+
+
+@pytest.mark.parametrize(("role", "folders"), [("viewer", ["checks"]), ("scaler", ["checks", "journal", "locks"])])
+def test_a_policy_allows_exactly_the_calls_to_s3(run, role, folders):
+    statements = json.loads(run("a", "iam", "policy", role).out)["Statement"]
+    called = set(re.findall(r'translated\("(s3:\w+)', Path(s3_bucket.__file__).read_text()))
+    assert {action for each in statements for action in each["Action"] if action.startswith("s3:")} == called
+    written = [arn for each in statements if "s3:PutObject" in each["Action"] for arn in each["Resource"]]
+    assert written == [f"arn:aws:s3:::acme-ops/hsmctl/{folder}/*" for folder in folders]
