@@ -1,26 +1,35 @@
-"""Plays random histories of changes with faults and crashes; scripts/simulate plays any number of them."""
+"""Plays random histories of changes and checks with faults and crashes; scripts/simulate plays any number of them."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
-from simulation import history, problem, shortest
+from simulated_changes import Changes
+from simulated_checks import Checks
+from simulation import failure, problem, shortest
 
 from hsmctl.connection import Connection
 
 
-def test_no_history_buys_twice_skips_a_check_or_leaves_an_operation_that_cannot_end(tmp_path: Path) -> None:
-    failed = {seed: shortest(history(seed), tmp_path) for seed in range(300) if problem(history(seed), tmp_path)}
-    assert not failed
+@pytest.mark.parametrize("first", range(0, 2000, 500))
+def test_no_history_breaks_a_promise(first: int) -> None:
+    assert list(filter(None, map(failure, range(first, first + 500)))) == []
 
 
-def test_a_clock_that_is_set_does_not_repeat_a_purchase_too_early(tmp_path: Path) -> None:
-    assert problem([("arrives late", 18), ("add", 0), ("clock set", 19), ("resume", 0)], tmp_path) == ""
+@pytest.mark.parametrize(
+    ("kind", "events"),
+    [
+        (Changes, [("arrives late", 18), ("add", 0), ("clock set", 19), ("resume", 0)]),
+        (Changes, [("laptop closed", 12), ("key created", 4), ("remove", 1)]),
+        (Checks, [("sync check", 0), ("disk", 0), ("new password", 0), ("sync check", 0), ("sync check", 0)]),
+        (Checks, [("new password", 0), ("sync check", 0), ("damage", 0), ("sync check", 0)]),
+    ],
+)
+def test_histories_that_once_failed(kind, events) -> None:
+    assert problem(kind, events) == ""
 
 
-def test_the_shortest_history_shows_why_a_late_answer_matters(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_shortest_history_shows_why_a_late_answer_matters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Connection, "late_seconds", 0.0)
     events = [("time passes", 3), ("arrives late", 12), ("keys differ", 0), ("add", 0), ("resume", 0), ("scale", 3)]
-    assert "bought more than once" in problem(events, tmp_path)
-    assert shortest(events, tmp_path) == [("arrives late", 12), ("add", 0), ("resume", 0)]
+    assert "bought more than once" in problem(Changes, events)
+    assert shortest(Changes, events) == [("arrives late", 12), ("add", 0), ("resume", 0)]

@@ -33,6 +33,8 @@ class Weather:
     """How many of the next reads get no answer."""
     dies: int = 0
     """The process ends at this call, counted from now; 0 is never."""
+    sleeps: int = 0
+    """The machine sleeps for a day at this call, counted from now; 0 is never."""
     full: set[str] = field(default_factory=set)
     """Zones in which AWS cannot create HSMs."""
 
@@ -63,7 +65,10 @@ class Cloud(FakePlane):
         """The moment of the event that is being carried out."""
 
     def call(self) -> None:
-        """Let the process die here if its time has come."""
+        """Let the process die or sleep here if its time has come."""
+        if self.weather.sleeps:
+            self.weather.sleeps -= 1
+            self.clock.sleep(0 if self.weather.sleeps else 86_400)
         if self.weather.dies:
             self.weather.dies -= 1
             if not self.weather.dies:
@@ -93,8 +98,8 @@ class Cloud(FakePlane):
         def accept() -> None:
             self._known(cluster_id)
             self.bought.append(Bought("hsm", step))
-            self._later(5, lambda: self._edit(cluster_id, lambda hsms: (*hsms, made)))
-            self._later(300, lambda: self._finish(cluster_id, made))
+            self.later(5, lambda: self._edit(cluster_id, lambda hsms: (*hsms, made)))
+            self.later(300, lambda: self._finish(cluster_id, made))
 
         self._sent(accept)
         return made
@@ -113,8 +118,8 @@ class Cloud(FakePlane):
 
         def accept() -> None:
             self.bought.append(Bought("cluster", step))
-            self._later(5, lambda: self.held.update({name: made}))
-            self._later(60, lambda: self.held.update({name: replace(made, state=ClusterState.UNINITIALIZED)}))
+            self.later(5, lambda: self.held.update({name: made}))
+            self.later(60, lambda: self.held.update({name: replace(made, state=ClusterState.UNINITIALIZED)}))
 
         self._sent(accept)
         return made
@@ -125,8 +130,8 @@ class Cloud(FakePlane):
             if hsm_id not in {each.hsm_id for each in cluster.hsms if each.state is not HsmState.DELETE_IN_PROGRESS}:
                 raise Conflict("cloudhsm:DeleteHsm refused", f"no HSM {hsm_id}")
             self._mark(cluster_id, hsm_id, state=HsmState.DELETE_IN_PROGRESS)
-            self._later(100, lambda: self._edit(cluster_id, lambda hsms: [h for h in hsms if h.hsm_id != hsm_id]))
-            self._later(130, lambda: self._back_up(cluster_id))
+            self.later(100, lambda: self._edit(cluster_id, lambda hsms: [h for h in hsms if h.hsm_id != hsm_id]))
+            self.later(130, lambda: self._back_up(cluster_id))
 
         self.guard(self._known(cluster_id), hsm_id)
         self._sent(accept)
@@ -138,6 +143,20 @@ class Cloud(FakePlane):
             old = cluster.active_hsms[place % len(cluster.active_hsms)]
             new = replace(old, hsm_id=self._name("hsm"), address=f"127.16.8.{self._number % 250}")
             self._edit(cluster.cluster_id, lambda hsms: [new if each == old else each for each in hsms])
+
+    def degrade_hsm(self, place: int) -> None:
+        cluster = next(iter(self.held.values()))
+        if active := cluster.active_hsms:
+            self._mark(cluster.cluster_id, active[place % len(active)].hsm_id, state=HsmState.DEGRADED)
+
+    def recover(self) -> None:
+        """Do what is due, make the daily backup, and let degraded HSMs work again."""
+        self.settle()
+        cluster = next(iter(self.held.values()))
+        self._back_up(cluster.cluster_id)
+        for each in cluster.hsms:
+            if each.state is HsmState.DEGRADED and not each.creation_failed:
+                self._mark(cluster.cluster_id, each.hsm_id, state=HsmState.ACTIVE)
 
     def _read(self) -> None:
         self.call()
@@ -154,7 +173,7 @@ class Cloud(FakePlane):
         lost, self.weather.lost = self.weather.lost, False
         refused: list[Conflict] = []
         if not lost and arrives:
-            self._later(arrives, lambda: _keep_refusal(accept, refused))
+            self.later(arrives, lambda: _keep_refusal(accept, refused))
         if lost or arrives > ANSWER_SECONDS:
             self.clock.sleep(ANSWER_SECONDS)
             raise Unreachable("cloudhsm: no answer", "Read timeout")
@@ -168,7 +187,7 @@ class Cloud(FakePlane):
         if refused:
             raise refused[0]
 
-    def _later(self, seconds: float, do: Callable[[], object]) -> None:
+    def later(self, seconds: float, do: Callable[[], object]) -> None:
         now = self.clock.monotonic() if self._now is None else self._now
         self._due.append((now + seconds, do))
 
