@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 
+from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import Interrupted, UsageError
 from hsmctl.base.secret import Secret
 
@@ -23,7 +24,8 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
     from getpass import getpass
 
     try:
-        typed = getpass(f"{prompt}: ", sys.stderr)
+        with alarm_paused():
+            typed = getpass(f"{prompt}: ", sys.stderr)
     except EOFError:
         typed = ""
     except KeyboardInterrupt:

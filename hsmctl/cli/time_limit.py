@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 import functools
-import signal
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from types import FrameType
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Concatenate, ParamSpec, cast
 
 import click
 
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Seconds
 
 P = ParamSpec("P")
-_AGAIN_SECONDS = 3.0
-"""If the command still runs so long after its time limit, for example to close a connection, it is ended again."""
 
 
 def time_limited(default: str) -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
@@ -36,24 +31,10 @@ def time_limited(default: str) -> Callable[[Callable[Concatenate[Session, P], in
     return add
 
 
-@contextmanager
-def ended_after(seconds: float) -> Iterator[None]:
+def ended_after(seconds: float) -> AbstractContextManager[None]:
     """End what runs here after this time, wherever it waits. Only the main thread can be ended.
 
     Raises:
         Unreachable: the time is over. A service that reads several sources takes it as the failure of the current one.
     """
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-
-    def end(number: int, frame: FrameType | None) -> None:  # noqa: ARG001 - the signature of signal
-        raise Unreachable("no answer", "the time limit is over", "allow more time with --timeout")
-
-    before = signal.signal(signal.SIGALRM, end)
-    signal.setitimer(signal.ITIMER_REAL, max(0.001, seconds), _AGAIN_SECONDS)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+    return alarm(seconds, time_limit_error)

@@ -6,8 +6,8 @@ The shared options can be typed before the noun or after the verb; if one is typ
 from __future__ import annotations
 
 import functools
-import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
 from inspect import cleandoc
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
 import click
 from click.core import ParameterSource
 
+from hsmctl.base.alarm import stopped_after
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
     Completed,
@@ -25,6 +26,7 @@ from hsmctl.cli.parameters import (
     named_for_help,
     other_way,
 )
+from hsmctl.cli.seconds import Seconds as Seconds
 from hsmctl.cli.session import Session
 
 if TYPE_CHECKING:
@@ -43,7 +45,6 @@ _UNUSED_WAY = "hsmctl.unused_way"
 """The key in the context of click for the parameter that a command line does not use."""
 _REPEATING = frozenset({"wait", "watch", "serve", "canary"})
 """Verbs whose time limit does not count for the whole command."""
-_UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "": 1.0}
 
 
 class Verb(click.Command):
@@ -153,19 +154,6 @@ class Shared(click.Option):
     """An option of every command; its value goes to the session and not to the command."""
 
 
-class Seconds(click.ParamType[float]):
-    """A length of time such as 10s, 500ms, 2m, 26h or 3d; a bare number is seconds."""
-
-    name = "time"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """The time in seconds."""
-        match = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|)", str(value))
-        if match is None:
-            self.fail(f"{value} is not a time such as 10s or 2m", param, ctx)
-        return float(match[1]) * _UNITS[match[2]]
-
-
 def verb(
     name: str, *examples: str, checks: bool = False, formats: Sequence[Format] = ()
 ) -> Callable[[Command[P]], Verb]:
@@ -184,8 +172,9 @@ def verb(
                 session.time_limit = limit
             names = (name for each in click.get_current_context().command.params for name in each.opts)
             session.passphrase_option = next((name for name in names if name.endswith("passphrase-file")), "")
-            _name_cluster(session, named)
-            return function(session, *values, **named)
+            with _whole_limit(session, usual_limit):
+                _name_cluster(session, named)
+                return function(session, *values, **named)
 
         command = click.command(name, cls=Verb, help=cleandoc(function.__doc__ or ""))(call)
         add_better_names(command.params)
@@ -196,10 +185,25 @@ def verb(
         own = {word for parameter in command.params for word in parameter.opts}
         shared = SHARED if checks else _SHARED_WITHOUT_VERDICT
         command.params.extend(option for option in shared if own.isdisjoint(option.opts))
+        if usual_limit := _usual_limit(name, own):
+            command.params.append(_shared("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}."))
         command.examples = examples
         return command
 
     return declare
+
+
+def _usual_limit(name: str, options: set[str]) -> str:
+    """The time limit of a command that does not declare one; empty if it does, or if it runs until it is ended."""
+    if "--timeout" in options or name in (*_REPEATING, "ui", "help"):
+        return ""
+    return "48h" if "--dry-run" in options or name in ("up", "play") else "5m"
+
+
+def _whole_limit(session: Session, usual: str) -> AbstractContextManager[None]:
+    if not usual:
+        return nullcontext()
+    return stopped_after(Seconds().convert(session.typed.get("timeout", usual), None, None) - session.lived())
 
 
 def _name_cluster(session: Session, named: dict[str, Any]) -> None:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import signal
 import threading
 import time
 
+import click
 import pytest
 from command_run import hsmctl
 from memory_clients import HangingConsoles
 from world import HSMS, World
 
+from hsmctl.base.alarm import alarm, alarm_paused, stopped_after, time_limit_error
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.cli.root import root
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.sync.commands import check_cluster
 
@@ -43,8 +47,32 @@ def ignoring() -> None:
 
 
 def test_an_end_that_is_ignored_comes_again_and_none_comes_later() -> None:
-    with pytest.raises(Unreachable), ended_after(0.05):
+    with pytest.raises(Unreachable), alarm(0.05, time_limit_error, again=0.2):
         ignoring()
-    with ended_after(0.05):
-        pass
-    time.sleep(0.1)
+    assert signal.getitimer(signal.ITIMER_REAL)[0] == 0
+
+
+def test_an_outer_limit_outlasts_an_inner_one_and_a_prompt() -> None:
+    with stopped_after(1000):
+        with ended_after(100), alarm_paused():
+            assert signal.getitimer(signal.ITIMER_REAL)[0] == 0
+        assert signal.getitimer(signal.ITIMER_REAL)[0] > 100
+
+
+def without_limit(command: click.Command) -> set[str]:
+    if isinstance(command, click.Group):
+        return set().union(*(without_limit(command.get_command(None, name)) for name in command.list_commands(None)))
+    return set() if any("--timeout" in each.opts for each in command.params) else {command.name}
+
+
+def test_every_command_that_ends_by_itself_has_a_time_limit() -> None:
+    assert without_limit(root) == {"ui", "help"}
+
+
+def test_a_change_at_its_time_limit_says_how_to_resume_it(tmp_path) -> None:
+    world = World()
+    world.clock.sleep = lambda _: signal.raise_signal(signal.SIGALRM)
+    ran = hsmctl(world, "hsm", "add", "--timeout", "1h", folder=tmp_path)
+    assert ran.code == ExitCode.UNKNOWN
+    assert "operation resume" in ran.err
+    assert "the time limit is over" in ran.err
