@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, next_command
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Journal
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
@@ -27,6 +27,7 @@ Reader = Callable[[Precondition, Found], Precondition]
 """Checks a precondition again and returns it with the new result."""
 
 _PAUSE_SECONDS = 5.0
+_CHECKS_VALID = timedelta(minutes=5)
 _CLOCK_ERROR_SECONDS = 300.0
 """How wrong the clock of a machine can be whose requests AWS accepts."""
 
@@ -45,6 +46,8 @@ class Runner:
     """Returns what to store when the step starts, so that `look` can decide later."""
     late: float = 0.0
     """Seconds after its start in which the step can still take effect although no answer arrived."""
+    fresh_checks: bool = False
+    """Whether the step stops once its checks are old. It must yield a text right before its change, and none after."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,13 +95,14 @@ class OperationRun:
         if news is not None:
             yield StepStarted(record.number, record.step)
         else:
+            checked_at = self.clock.now()
             before = self._ready(record, runner, found)
             number = record.number
             uptime = self.clock.monotonic()
             self._record("step-started", number=number, action=record.step.action, before=before, uptime=uptime)
             self._confirm_lock(number)
             yield StepStarted(number, record.step)
-            news = yield from self._tried(record, runner, found)
+            news = yield from self._tried(record, runner, found, checked_at)
         self._record("step-done", number=record.number, found=dict(news))
         yield StepDone(record.number, news)
         return news
@@ -111,9 +115,12 @@ class OperationRun:
             self._record("step-failed", number=number, error=str(error), certain=True)
             raise
 
-    def _tried(self, record: StepRecord, runner: Runner, found: Found) -> Generator[Event, None, Found]:
+    def _tried(
+        self, record: StepRecord, runner: Runner, found: Found, checked_at: datetime
+    ) -> Generator[Event, None, Found]:
+        expires = checked_at + _CHECKS_VALID if runner.fresh_checks else None
         try:
-            return (yield from self._follow(record.number, record.step, runner.run(record.step, found)))
+            return (yield from self._follow(record.number, record.step, runner.run(record.step, found), expires))
         except HsmctlError as error:
             sure = isinstance(error, _SURE)
             self._record("step-failed", number=record.number, error=str(error), certain=sure)
@@ -168,7 +175,7 @@ class OperationRun:
         # The clock may have been set since. The machine's uptime is smaller only after a restart.
         if record.uptime is not None and (up := self.clock.monotonic() - record.uptime) >= 0:
             passed = min(passed, up) if passed >= 0 else up
-        return runner.late - max(0.0, passed)
+        return runner.late - max(passed, self.clock.monotonic() - began)
 
     def _ready(self, record: StepRecord, runner: Runner, found: Found) -> Found:
         """Check all preconditions again, refuse the step if one is not met, and return what to store at its start."""
@@ -192,8 +199,10 @@ class OperationRun:
         if not recorded[self.operation.operation_id].changed:
             self._record("operation-refused")
 
-    def _follow(self, number: int, step: Step, run: Generator[str, None, Found]) -> Generator[Event, None, Found]:
-        """Turn the progress texts of a running step into events."""
+    def _follow(
+        self, number: int, step: Step, run: Generator[str, None, Found], expires: datetime | None
+    ) -> Generator[Event, None, Found]:
+        """Turn the progress texts of a running step into events; it does not continue after `expires`."""
         began = self.clock.now()
         while True:
             try:
@@ -201,6 +210,9 @@ class OperationRun:
             except StopIteration as end:
                 return dict(end.value or {})
             yield StepProgress(number, said, self.clock.now() - began, step.usual)
+            if expires and self.clock.now() > expires:
+                why = "the safety checks are out of date, for example because this machine slept"
+                raise Unreachable(step.says, why, f"hsmctl operation resume {self.operation.operation_id}")
 
     def _check_state(self, step: Step, cluster_id: str | None) -> None:
         """Refuse a step that the cluster's current state does not allow."""

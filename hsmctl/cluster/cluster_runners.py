@@ -53,7 +53,7 @@ class ClusterRunners:
                 self._create_cluster, self._created_cluster, self._known_clusters, late=self.late
             ),
             Action.WAIT_CLUSTER: Runner(self._wait_cluster),
-            Action.DELETE_CLUSTER: Runner(self._delete, self._deleted),
+            Action.DELETE_CLUSTER: Runner(self._delete, self._deleted, fresh_checks=True),
             Action.WAIT_DELETED: Runner(self._wait_deleted),
             Action.MODIFY_CLUSTER: Runner(self._modify, self._modified),
             # Tags can be set and removed again without looking first.

@@ -42,7 +42,7 @@ class HsmRunners:
         return {
             Action.CREATE_HSM: Runner(self._create, self._created, self._known, late=self.late),
             Action.WAIT_HSM: Runner(self._wait),
-            Action.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups),
+            Action.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups, fresh_checks=True),
             Action.WAIT_GONE: Runner(self._wait_gone),
             Action.WAIT_COUNTS: Runner(self._wait_counts),
             Action.WAIT_BACKUP: Runner(self._wait_backup),
@@ -114,8 +114,8 @@ class HsmRunners:
         hsm = _place(step, [hsm for hsm in there_now if hsm.hsm_id not in found.values()])
         if hsm.hsm_id != step.inputs["hsm"]:
             yield f"CloudHSM replaced {step.inputs['hsm']} with {hsm.hsm_id}"
-        yield "calling DeleteHsm"
         known = self._known_backups(step, found)
+        yield "calling DeleteHsm"
         self.plane.delete_hsm(found["cluster_id"], hsm.hsm_id)
         return known
 
