@@ -11,6 +11,7 @@ from hsmctl.base.settings import Context
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.net.collect import NetCollectService
+    from hsmctl.net.rules.finding import NetFinding, PairResult
     from hsmctl.status.rules.facts import ClientReach
 
 _WORST = ("blocked", "unknown", "degraded", "reachable")
@@ -33,11 +34,15 @@ def reach(context: Context, service: NetCollectService) -> Callable[[Cluster], C
         ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))
         inquiry = load(service.collect(ends).document)
         pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
+        ranked = sorted(pairs, key=lambda pair: _WORST.index(pair.verdict))
+        worst = {name: next(pair for pair in ranked if pair.client == client.name) for name, client in clients.items()}
         return ClientReach(
-            verdicts={
-                name: min((pair.verdict for pair in pairs if pair.client == client.name), key=_WORST.index)
-                for name, client in clients.items()
-            }
+            verdicts={name: pair.verdict for name, pair in worst.items()},
+            causes={name: cause for name, pair in worst.items() if (cause := _cause(pair))},
         )
 
     return look
+
+
+def _cause(pair: PairResult) -> NetFinding | None:
+    return min((each for each in pair.findings if each.decides), key=lambda each: not each.blocks, default=None)

@@ -9,10 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from command_run import hsmctl
 from connectivity import NAMES, Document, ask, codes, deciding, row, scenario
-from net_cli import net
+from net_cli import net, world_of
 from network_world import SnapshotNetwork, cluster_of, collected
-from world import FakePlane, World
+from stage import staged
+from world import FakePlane, World, lab_context
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import ExitCode
@@ -248,3 +250,20 @@ def test_a_prefix_list_of_another_account_is_unknown() -> None:
     assert ask(document).verdict is NetVerdict.UNKNOWN
     snapshot["PrefixLists"]["pl-2"] = ["10.0.0.0/16"]
     assert ask(document).verdict is NetVerdict.REACHABLE
+
+
+@pytest.mark.parametrize("name", ["peering", "transit"])
+async def test_commands_metrics_and_the_terminal_ui_give_the_same_reason(name, tmp_path):
+    world = world_of(open_to_range(hidden(name)))
+    context = replace(lab_context(), clients=(ClientEntry(name="app1", source="10.1.11.5"),))
+    explained, status, _ = (
+        hsmctl(world, *words, context=context, folder=tmp_path).out
+        for words in (["net", "explain"], ["status"], ["metrics", "write", str(tmp_path / "hsm.prom")])
+    )
+    assert "UNKNOWN" in explained
+    assert "app1 is unknown" in status
+    for text in (explained, status, (tmp_path / "hsm.prom").read_text()):
+        assert "CROSS_ACCOUNT_OPAQUE" in text
+    async with staged(world.hsmctl(context), (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees("UNKNOWN", "CROSS_ACCOUNT_OPAQUE")

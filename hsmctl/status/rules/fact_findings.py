@@ -174,11 +174,14 @@ def of_reach(reach: ClientReach) -> Iterator[StatusFinding]:
     for client, verdict in reach.verdicts.items():
         severity = severities.get(verdict, StatusSeverity.UNKNOWN)
         way_out = "" if severity is StatusSeverity.OK else f"hsmctl net explain --client {shell_word(client)}"
+        cause = reach.causes.get(client)
+        why = f": {cause.sentence.removesuffix('.')} ({cause.code})" if cause else ""
         yield StatusFinding(
             topic=StatusTopic.REACH,
             severity=severity,
             brief=verdict,
-            says=f"the path from {client} is {verdict} according to the network configuration",
+            says=f"the path from {client} is {verdict} according to the network configuration{why}",
+            cause=cause.code if cause else "",
             about=client,
             grade=Grade.INFERRED,
             way_out=way_out,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.metric_values import KeyStore, Samples
@@ -12,6 +13,9 @@ from hsmctl.base.evidence import Outcome
 from hsmctl.change.rules.hold import Hold
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import KnownProblem
+
+if TYPE_CHECKING:
+    from hsmctl.net.rules.finding import NetFinding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +42,8 @@ class ClientReach:
 
     verdicts: Mapping[str, str]
     """The worst verdict for each client: reachable, degraded, unknown or blocked."""
+    causes: Mapping[str, NetFinding] = field(default_factory=dict)
+    """The finding behind each verdict other than reachable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

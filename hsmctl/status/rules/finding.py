@@ -55,6 +55,8 @@ class StatusFinding:
     at: datetime | None = None
     """Time of the data, if it is not current."""
     way_out: str = ""
+    cause: str = ""
+    """A code for the cause, such as CROSS_ACCOUNT_OPAQUE."""
     time: datetime | None = None
     """The time behind it: of the newest backup, or when a certificate expires."""
     figure: float | None = None

@@ -83,6 +83,7 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         _family("hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _levels(collected.places)),
         _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsms(collected.places)),
         _family("hsmctl_finding_level", f"A finding about a cluster: {_SCALE}.", _findings(collected.places)),
+        _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _causes(collected.places)),
     )
     figures = (_family(name, says, _figures(collected.places, topic)) for topic, (name, says) in _FIGURES.items())
     times = (_family(name, says, _times(collected.places, topic)) for topic, (name, says) in _TIMES.items())
@@ -141,6 +142,13 @@ def _findings(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, st
         for each in standing.findings:
             about = {"topic": str(each.topic), "about": each.about, "grade": str(each.grade or "")}
             yield {**labels, **about}, LEVELS[each.severity]
+
+
+def _causes(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
+    for labels, status in _clusters(places):
+        for each in status.findings:
+            if each.cause:
+                yield {**labels, "topic": str(each.topic), "about": each.about, "cause": str(each.cause)}, 1
 
 
 def _figures(places: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[tuple[Mapping[str, str], float]]:
