@@ -15,7 +15,7 @@ from pathlib import Path
 
 from hsmctl.screens.state.background_threads import call
 
-from hsmctl.base.private_files import write_private
+from hsmctl.base.private_files import set_aside, write_private
 
 VERSION = 1
 LINES = 200
@@ -52,6 +52,8 @@ class PreferencesFile:
         """The content of the file."""
         self._newer = False
         """Whether a newer version wrote the file, which then stays as it is."""
+        self._damaged = False
+        """Whether the file could not be read; it is then renamed, not overwritten."""
         self.busy = False
         """Whether the file is being written."""
 
@@ -59,12 +61,15 @@ class PreferencesFile:
         """Read the preferences; the defaults if there is no valid file."""
         try:
             found = json.loads(self._path.read_bytes())
-        except (OSError, ValueError):
+        except FileNotFoundError:
             return self._kept
+        except (OSError, ValueError, RecursionError):
+            found = None
         version = found.get("v") if isinstance(found, dict) else None
         if version == VERSION:
             self._kept = _remembered(found)
         self._newer = isinstance(version, int) and version > VERSION
+        self._damaged = version != VERSION
         return self._kept
 
     async def follow(self, wanted: Callable[[], Preferences]) -> None:
@@ -80,6 +85,9 @@ class PreferencesFile:
             return
         document = json.dumps({"v": VERSION, **asdict(remembered)}, indent=1)
         try:
+            if self._damaged and self._path.exists():
+                set_aside(self._path)
+            self._damaged = False
             write_private(self._path, document.encode())
         except OSError as error:
             _log.warning("%s: %s", self._path, error.strerror)

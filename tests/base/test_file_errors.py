@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-import resource
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from full_disk import full_disk
 from world import CLUSTER, NOW, FakeClock
 
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable
@@ -50,26 +49,15 @@ def test_missing_permission_is_denied_and_a_full_disk_is_not() -> None:
         raise OSError(28, os.strerror(28))
 
 
-@contextmanager
-def full_disk() -> Iterator[None]:
-    """Let no file of this process grow beyond 16 bytes."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (16, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-
-
 def test_a_password_that_does_not_fit_on_the_disk_leaves_no_part_behind(tmp_path: Path) -> None:
-    with full_disk(), pytest.raises(Unreachable, match="cannot be written"):
+    with full_disk(16), pytest.raises(Unreachable, match="cannot be written"):
         PasswordFile(tmp_path / "admin").put(Secret("a password of more than 16 bytes"))
     assert list(tmp_path.iterdir()) == []
 
 
 def test_the_journal_goes_on_after_a_full_disk(tmp_path: Path) -> None:
     journal = FileJournal(tmp_path / "journal", FakeClock())
-    with full_disk(), pytest.raises(Unreachable, match="cannot be written"):
+    with full_disk(16), pytest.raises(Unreachable, match="cannot be written"):
         journal.append("lost", {})
     journal.append("kept", {})
     assert [record["kind"] for record in journal.records()] == ["recovered", "kept"]

@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 from command_run import hsmctl
+from full_disk import full_disk
 from world import FakeClock, World
 
 from hsmctl.base.errors import ExitCode, HsmctlError
@@ -19,6 +20,7 @@ from hsmctl.change.io.hold_files import VERSION as HOLD_VERSION
 from hsmctl.change.io.journal import FileJournal
 from hsmctl.change.io.state_check import state_problems
 from hsmctl.change.rules.operation import OperationState, operations
+from hsmctl.cli.root import run
 from hsmctl.cluster.io.initialization_files import VERSION as CEREMONY_VERSION
 from hsmctl.token.io.pin_breaker import VERSION as BREAKER_VERSION
 
@@ -56,7 +58,7 @@ def opened(path: Path) -> None:
 
 
 def test_the_state_of_an_earlier_version_has_no_problem(state: Path) -> None:
-    assert list(state_problems(state, FakeClock())) == []
+    assert list(state_problems(state, FakeClock(), id)) == []
     assert {journals.VERSION, HOLD_VERSION, CEREMONY_VERSION, BREAKER_VERSION} == {1}
 
 
@@ -80,7 +82,7 @@ def test_each_damage_is_named_with_its_repair(
     name: str, damage: Callable[[Path], None], says: str, next_step: str, state: Path
 ) -> None:
     damage(state / name)
-    (problem,) = state_problems(state, FakeClock())
+    (problem,) = state_problems(state, FakeClock(), id)
     assert says in problem.says
     assert str(state / name) in problem.says
     assert next_step in problem.next_step
@@ -110,4 +112,56 @@ def test_a_journal_with_turned_bytes_is_read_as_far_as_possible(seed: int, state
     with suppress(HsmctlError):
         found = operations(FileJournal(journal, FakeClock()).records())
         assert all(each.state in OperationState for each in found)
-    assert list(state_problems(state, FakeClock()))
+    assert list(state_problems(state, FakeClock(), id))
+
+
+READERS = {
+    "journal.jsonl": "operation list",
+    "history.sqlite": "sync history --since 36500d",
+    "breaker.json": "login status",
+    HOLD: "sync hold list",
+}
+
+
+def command(state: Path, words: str) -> int:
+    """Run a command on the real files."""
+    return run(words.split(), environ={"HSMCTL_STATE_HOME": str(state), "HSMCTL_CONFIG": str(state / "none")})
+
+
+def garbled(path: Path) -> None:
+    """Misspell a field; the file stays valid JSON or SQLite."""
+    path.write_bytes(path.read_bytes().replace(b'at"', b'ax"', 1).replace(b"verdict", b"verdicx"))
+
+
+@pytest.mark.parametrize("damage", [cut, garbled, newer])
+@pytest.mark.parametrize("name", READERS)
+def test_a_damaged_file_is_named_and_left_as_it_is_and_the_others_are_read(name, damage, state, capsys) -> None:
+    damage(state / name)
+    before = (state / name).read_bytes()
+    for file, words in READERS.items():
+        code, said = command(state, words), capsys.readouterr().err
+        if file == name:
+            assert Path(name).stem in said.splitlines()[0]
+            assert code != ExitCode.BUG
+        else:
+            assert code == ExitCode.OK
+    assert doctor_names(state, name, capsys)
+    assert (state / name).read_bytes() == before
+
+
+def doctor_names(state: Path, name: str, capsys) -> bool:
+    return command(state, "doctor -o json") == ExitCode.NO and name in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("name", ["breaker.key", "ceremony/cluster-qqcw353rthy/signed.pem"])
+def test_doctor_is_satisfied_once_its_advice_is_followed(name, state, capsys) -> None:
+    cut(state / name)
+    assert doctor_names(state, name, capsys)
+    (state / name).rename(state / f"{name}.damaged")
+    assert not doctor_names(state, name, capsys)
+
+
+def test_everything_is_read_on_a_full_disk(state, capsys) -> None:
+    with full_disk():
+        codes = {command(state, words) for words in READERS.values()}
+    assert codes == {ExitCode.OK}

@@ -6,7 +6,7 @@ Format 1: {"v": 1, "cluster_id", "reason", "set_at" (RFC 3339), "set_by"}. A fil
 from __future__ import annotations
 
 import json
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 
 from hsmctl.base.documents import json_document
@@ -37,7 +37,11 @@ class FileHolds:
         except OSError as error:
             what = f"the holds in {self._folder} cannot be read"
             raise Conflict(what, str(error.strerror), "hsmctl doctor") from error
-        return tuple(hold for path in paths if (hold := _read(path)))
+        try:
+            return tuple(hold for path in paths if (hold := _read(path)))
+        except Conflict as error:
+            held = ", ".join(path.stem for path in paths)
+            raise Conflict(error.what, f"{error.why}; on hold: {held}", error.hint) from error
 
     def of(self, cluster_id: str) -> Hold | None:
         """The hold on this cluster, or None.
@@ -80,10 +84,10 @@ def parse_hold(text: str | bytes, name: str) -> Hold:
         if kept["v"] > VERSION:
             raise Conflict(name, f"its format is {kept['v']}, this hsmctl knows up to {VERSION}", "update hsmctl")
         return Hold(
-            cluster_id=kept["cluster_id"],
-            reason=kept["reason"],
-            set_at=datetime.fromisoformat(kept["set_at"]),
-            set_by=kept["set_by"],
+            cluster_id=str(kept["cluster_id"]),
+            reason=str(kept["reason"]),
+            set_at=datetime.fromisoformat(kept["set_at"]).astimezone(UTC),
+            set_by=str(kept["set_by"]),
         )
     except (ValueError, KeyError, TypeError) as error:
         hint = "repair the file, or delete it to release the hold"

@@ -24,11 +24,14 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.file_errors import explained
 from hsmctl.base.ports import Clock
 from hsmctl.base.private_files import private_folder
+from hsmctl.base.text_file import MIB
 
 VERSION = 1
 """The format that this version writes; it also reads all older ones."""
 
 DAMAGE_ACCEPTED = "damage-accepted"
+_LARGEST = 256 * MIB
+"""Room for about 50,000 operations."""
 _Line = bytes
 
 
@@ -82,16 +85,17 @@ class FileJournal:
     def unreadable(self) -> tuple[int, ...]:
         """The numbers, from 1, of unreadable lines.
 
-        Lines that a crash left incomplete and lines that were accepted do not count. An empty file has lost its first.
+        An incomplete last line counts until the next record, because the file may have been cut off there. Accepted
+        lines do not count. An empty file has lost its first.
         """
         wrong, number = list[int](), 0
         for number, line in enumerate(self._lines(), 1):
             record = _parsed(line, self.path)
-            if record is None and line.endswith(b"\n"):
+            if record is None:
                 wrong.append(number)
-            elif record is not None and record["kind"] == "recovered" and wrong[-1:] == [number - 1]:
+            elif record["kind"] == "recovered" and wrong[-1:] == [number - 1]:
                 wrong.pop()
-            elif record is not None:
+            else:
                 wrong = _not_accepted(wrong, record)
         return tuple(wrong) if number or not self.path.exists() else (1,)
 
@@ -114,6 +118,9 @@ class FileJournal:
             except FileNotFoundError:
                 return
             with stream:
+                if os.fstat(stream.fileno()).st_size > _LARGEST:
+                    hint = "archive it: move it out of the state folder; its open operations cannot be resumed then"
+                    raise Conflict(str(self.path), f"larger than {_LARGEST // MIB} MiB", hint)
                 yield from stream
 
     @contextmanager

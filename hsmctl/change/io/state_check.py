@@ -6,10 +6,11 @@ import json
 import os
 import sqlite3
 import stat
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from glob import glob
 from pathlib import Path
 from shlex import quote
 
@@ -25,7 +26,7 @@ _FILES = (
     "breaker.json",
     "breaker.key",
     "ui.json",
-    "holds/*",
+    "holds/*.json",
     "ceremony/*/*",
     "team/*.sqlite",
 )
@@ -44,20 +45,24 @@ class StateProblem:
     """Repairs it without losing anything; None if the operator has to decide."""
 
 
-def state_problems(folder: Path, clock: Clock) -> Iterator[StateProblem]:
-    """Every problem of the files in an existing state folder."""
+def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -> Iterator[StateProblem]:
+    """Every problem of an existing state folder; `read` reads a file as commands do, and raises their error."""
     yield from _disk(folder)
-    for pattern in _FOLDERS:
-        for path in sorted(folder.glob(pattern)):
-            yield from _access(path, 0o700)
-    for pattern in _FILES:
-        for path in sorted(folder.glob(pattern)):
-            if closed := [*_access(path, 0o600)]:
-                yield from closed
-            elif path.name == JOURNAL:
-                yield from _journal(FileJournal(path, clock), path)
-            else:
-                yield from _content(path)
+    yield from _access(folder, 0o700)
+    for path in _matching(folder, _FOLDERS):
+        yield from _access(path, 0o700)
+    for path in _matching(folder, ("locks/*",)):
+        yield from _access(path, 0o600)
+    for path in _matching(folder, _FILES):
+        yield from _access(path, 0o600)
+        if os.access(path, os.R_OK):
+            yield from _journal(FileJournal(path, clock), path) if path.name == JOURNAL else _content(path, read)
+
+
+def _matching(folder: Path, patterns: Iterable[str]) -> list[Path]:
+    """The paths that can be looked at, without temporary files and those that were set aside."""
+    names = (name for pattern in patterns for name in sorted(glob(pattern, root_dir=folder)))  # noqa: PTH207
+    return [folder / name for name in names if ".damaged" not in name and os.access(folder / name, os.F_OK)]
 
 
 def _disk(folder: Path) -> Iterator[StateProblem]:
@@ -73,13 +78,17 @@ def _access(path: Path, mode: int) -> Iterator[StateProblem]:
     """Whether a file belongs to this user alone."""
     status, name = path.stat(), quote(str(path))
     if status.st_uid != os.geteuid():
-        yield StateProblem(says=f"{path} belongs to user id {status.st_uid}", next_step=f"chown {os.geteuid()} {name}")
+        yield StateProblem(
+            says=f"{path} belongs to user id {status.st_uid}", next_step=f"chown -R {os.geteuid()} {name}"
+        )
     elif stat.S_IMODE(status.st_mode) & 0o077:
         yield StateProblem(
             says=f"other users can open {path}", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
         )
-    elif not os.access(path, os.R_OK | os.W_OK):
-        yield StateProblem(says=f"you may not write {path}", next_step=f"chmod {mode:o} {name}")
+    elif status.st_mode & mode != mode:
+        yield StateProblem(
+            says=f"you may not write {path}", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
+        )
 
 
 def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
@@ -102,18 +111,17 @@ def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
         )
 
 
-def _content(path: Path) -> Iterator[StateProblem]:
+def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProblem]:
     """Whether the content can be read, and by this version."""
-    if not path.stat().st_size:
-        yield _damaged(path, "is empty")
-    elif path.suffix in _VERSIONS:
-        try:
-            version = _VERSIONS[path.suffix](path)
-        except (sqlite3.Error, ValueError, KeyError, TypeError) as error:
-            yield _damaged(path, f"is damaged: {error}")
+    try:
+        if not path.stat().st_size:
+            yield _damaged(path, "is empty")
+        elif path.suffix in _VERSIONS and (version := _VERSIONS[path.suffix](path)) != _VERSION:
+            yield StateProblem(says=f"{path} has format {version}", next_step="update hsmctl")
         else:
-            if version != _VERSION:
-                yield StateProblem(says=f"{path} has format {version}", next_step="update hsmctl")
+            read(path)
+    except (HsmctlError, OSError, sqlite3.Error, ValueError, KeyError, TypeError, RecursionError):
+        yield _damaged(path, "is damaged")
 
 
 def _damaged(path: Path, says: str) -> StateProblem:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -139,12 +140,11 @@ def _state(session: Session) -> Iterator[CheckResult]:
     """The state folder, and each problem of its files."""
     what, folder = "state folder", session.unbound.settings.state_folder
     problems = _state_problems(session)
-    if problems and _folder(what, folder).level is CheckLevel.OK:
-        yield from (
-            CheckResult(level=CheckLevel.BAD, what=what, says=each.says, next_step=each.next_step) for each in problems
-        )
-    else:
-        yield _folder(what, folder)
+    for each in problems:
+        yield CheckResult(level=CheckLevel.BAD, what=what, says=each.says, next_step=each.next_step)
+    if not problems:
+        says = str(folder) if folder.exists() else f"{folder} will be created when needed"
+        yield CheckResult(level=CheckLevel.OK, what=what, says=says)
 
 
 def _state_problems(session: Session) -> tuple[StateProblem, ...]:
@@ -152,7 +152,27 @@ def _state_problems(session: Session) -> tuple[StateProblem, ...]:
 
     unbound = session.unbound
     folder = unbound.settings.state_folder
-    return tuple(state_problems(folder, unbound.clock)) if folder.is_dir() else ()
+    return tuple(state_problems(folder, unbound.clock, partial(_read_state, session))) if folder.exists() else ()
+
+
+def _read_state(session: Session, path: Path) -> None:
+    """Read a file of the state folder as the commands that use it do."""
+    from hsmctl.change.io.hold_files import parse_hold
+    from hsmctl.token.io.pin_breaker import KEY_BYTES
+
+    ports = session.unbound.ports
+    if path.parent.name == "holds":
+        parse_hold(path.read_bytes(), str(path))
+    elif path.name == "breaker.json":
+        ports.breaker.refused()
+    elif path.name == "ceremony.json":
+        ports.ceremonies.load(path.parent.name)
+    elif path.name == "history.sqlite":
+        ports.history.checks(None, ports.clock.now() - timedelta(days=7))
+    elif path.name == "breaker.key" and path.stat().st_size != KEY_BYTES:
+        raise ValueError("wrong length")
+    elif path.suffix == ".pem" and "-----END " not in path.read_text():
+        raise ValueError("cut off")
 
 
 def _repair(session: Session) -> None:
@@ -161,23 +181,6 @@ def _repair(session: Session) -> None:
         if problem.repair:
             problem.repair()
             session.out.say(f"repaired: {problem.says}")
-
-
-def _folder(what: str, path: Path) -> CheckResult:
-    if not path.exists():
-        return CheckResult(level=CheckLevel.OK, what=what, says=f"{path} will be created when needed")
-    status = path.stat()
-    if status.st_uid != os.geteuid():
-        says, step = f"{path} belongs to user id {status.st_uid}", f"chown -R {os.geteuid()} {shell_word(path)}"
-        return CheckResult(level=CheckLevel.BAD, what=what, says=says, next_step=step)
-    if stat.S_IMODE(status.st_mode) & 0o077:
-        return CheckResult(
-            level=CheckLevel.BAD,
-            what=what,
-            says=f"other users can open {path}",
-            next_step=f"chmod 700 {shell_word(path)}",
-        )
-    return CheckResult(level=CheckLevel.OK, what=what, says=str(path))
 
 
 def _context(session: Session) -> CheckResult:

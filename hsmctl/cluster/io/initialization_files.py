@@ -52,7 +52,7 @@ class FileInitializationStore:
             return Initialization(cluster_id=cluster_id)
         except OSError as error:
             raise Conflict(f"{path} cannot be read", str(error.strerror), "hsmctl doctor") from error
-        except (ValueError, KeyError, TypeError) as error:
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             hint = f"repair it, or delete it and begin again: hsmctl cluster init csr {cluster_id}"
             raise Conflict(f"{path} cannot be read", "the file is damaged", hint) from error
 
@@ -97,7 +97,7 @@ class FileInitializationStore:
         return tuple((self.document(cluster_id, TRANSCRIPT) or "").splitlines())
 
     def _stored(self, cluster_id: str, name: str) -> str:
-        return self._path(cluster_id, name).read_text()
+        return self._path(cluster_id, name).read_text(errors="replace")
 
     def _write(self, cluster_id: str, name: str, text: str) -> None:
         path = self._path(cluster_id, name)

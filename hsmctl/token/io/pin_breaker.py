@@ -38,7 +38,7 @@ FRESH_SECONDS = 5.0
 """After an accepted login, this process may make further logins in parallel for this long: the password may change."""
 
 _LOOK_SECONDS = 0.01
-_KEY_BYTES = 32
+KEY_BYTES = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,7 @@ class FileBreaker:
         """
         path = self._folder / "breaker.key"
         with self._files_lock():
-            if path.exists() and len(key := path.read_bytes()) == _KEY_BYTES:
+            if path.exists() and len(key := path.read_bytes()) == KEY_BYTES:
                 return key
             if refused := self.refused():
                 why = "it is missing or damaged, so refused PINs cannot be recognized"
@@ -117,7 +117,7 @@ class FileBreaker:
                 )
             if path.exists():
                 set_aside(path)
-            write_private(path, key := secrets.token_bytes(_KEY_BYTES))
+            write_private(path, key := secrets.token_bytes(KEY_BYTES))
             return key
 
     def _check(self, attempt: _Attempt) -> None:
