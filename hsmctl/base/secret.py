@@ -225,10 +225,10 @@ def _from_command(words: tuple[str, ...], seconds: float) -> Secret:
     """The first line that the command prints; its errors are not shown, because they can contain the secret."""
     import subprocess
 
+    from hsmctl.base.child_process import run_limited
+
     try:
-        run = subprocess.run(  # noqa: S603 - the command comes from the user's configuration
-            words, stdin=subprocess.DEVNULL, capture_output=True, timeout=seconds, check=False
-        )
+        run = run_limited(words, seconds)
     except subprocess.TimeoutExpired:
         raise Unreachable(words[0], f"no secret after {seconds:g} s", "run the command yourself to see why") from None
     except OSError as error:

@@ -17,7 +17,7 @@ from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import ClientEntry, TokenEntry
 from hsmctl.base.settings_values import nearest
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import LARGEST, read_text
 from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")
@@ -97,7 +97,7 @@ def _certificate(key: str, path: Path) -> Iterator[SettingProblem]:
     """Whether the file has a certificate in PEM form."""
     missing = list(_file(key, path))
     yield from missing
-    if not missing and "-----BEGIN CERTIFICATE-----" not in decoded(path.read_bytes(), str(path), strict=False):
+    if not missing and (path.stat().st_size > LARGEST or "BEGIN CERTIFICATE-" not in read_text(path, strict=False)):
         yield SettingProblem(key, f"{path} has no PEM certificate", f"openssl x509 -inform der -in {shell_word(path)}")
 
 

@@ -39,8 +39,18 @@ def read_text(path: Path, largest: int = LARGEST, *, strict: bool = True) -> str
         OSError: the file cannot be read.
         UsageError: it is larger than the limit, or its encoding is not UTF-8 or UTF-16.
     """
+    return decoded(read_bytes(path, largest), str(path), strict=strict)
+
+
+def read_bytes(path: Path, largest: int = LARGEST) -> bytes:
+    """The content of a file, pipe or device.
+
+    Raises:
+        OSError: it cannot be read.
+        UsageError: it is larger than the limit.
+    """
     with path.open("rb") as stream:
-        return decoded(read_limited(stream, str(path), largest), str(path), strict=strict)
+        return read_limited(stream, str(path), largest)
 
 
 def read_limited(stream: BinaryIO, name: str, largest: int = LARGEST) -> bytes:

@@ -8,14 +8,14 @@ from collections.abc import Iterator
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import MIB, decoded, read_limited
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.error_explanation import Explanation
 from hsmctl.host.rules.error_explanation import explain as explained
 
-_LONGEST = 1024 * 1024
+_LONGEST = 64 * MIB
 
 
 @verb(
@@ -39,11 +39,11 @@ def _read() -> str:
     """Standard input.
 
     Raises:
-        UsageError: it is a terminal.
+        UsageError: it is a terminal, or too long.
     """
     if sys.stdin.isatty():
         raise UsageError("explain -", "standard input is a terminal", "hsmctl explain - < FILE")
-    return decoded(sys.stdin.buffer.read(_LONGEST), "standard input", strict=False)
+    return decoded(read_limited(sys.stdin.buffer, "standard input", _LONGEST), "standard input", strict=False)
 
 
 def _lines(found: tuple[Explanation, ...], _: Page) -> Iterator[str]:

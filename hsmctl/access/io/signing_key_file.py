@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.base.text_file import read_limited
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.cli_ports import SigningKey
 
@@ -47,7 +48,7 @@ def _private(path: Path) -> bytes:
         with path.open("rb") as stream:
             if stat.S_IMODE(os.fstat(stream.fileno()).st_mode) & 0o077:
                 raise Denied(str(path), "other users can read this private key", f"chmod 600 {shell_word(path)}")
-            return stream.read()
+            return read_limited(stream, str(path))
     except OSError as error:
         raise UsageError(str(path), error.strerror or str(error), "give a PEM file with an RSA key") from error
 

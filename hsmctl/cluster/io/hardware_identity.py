@@ -5,12 +5,14 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile, is_zipfile
 
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.errors import UsageError
 from hsmctl.base.ports import Clock
+from hsmctl.base.text_file import LARGEST, read_bytes
 
 
 class HardwareVerifier:
@@ -47,9 +49,11 @@ class HardwareVerifier:
 def _read(path: Path) -> list[bytes]:
     """Read a file with root certificates; of a zip archive, as the manufacturer publishes it, all files."""
     try:
-        if not is_zipfile(path):
-            return [path.read_bytes()]
-        with ZipFile(path) as archive:
+        if not is_zipfile(BytesIO(data := read_bytes(path))):
+            return [data]
+        with ZipFile(BytesIO(data)) as archive:
+            if sum(member.file_size for member in archive.infolist()) > LARGEST:
+                raise UsageError(str(path), "it holds more than 1 MiB", "check that it is the right file")
             return [archive.read(member) for member in archive.infolist() if not member.is_dir()]
     except (OSError, BadZipFile) as error:
         why = f"cannot be read: {getattr(error, 'strerror', None) or error}"

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.host.io.context_clients import unknown_client
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig
@@ -63,9 +64,7 @@ class LocalHost:
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""
         try:
-            run = subprocess.run(  # noqa: S603 (the caller's words are constant)
-                command, input=stdin, capture_output=True, timeout=_left(deadline), check=False, process_group=0
-            )
+            run = run_limited(command, _left(deadline), stdin, process_group=0)
         except subprocess.TimeoutExpired as error:
             raise Unreachable(f"no answer from {command[0]}", "the time limit was reached", "try again") from error
         except OSError as error:

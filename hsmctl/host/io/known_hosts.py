@@ -17,7 +17,9 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.text_file import LARGEST_DOCUMENT, read_bytes
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.io.ssh_config import SshSettings
 from hsmctl.host.io.ssh_tokens import expanded
@@ -94,9 +96,7 @@ def command_lines(settings: SshSettings, shown: HostKey | None, deadline: float)
     command = _command(settings, shown)
     what = f"KnownHostsCommand of {settings.alias}"
     try:
-        run = subprocess.run(  # noqa: S603 - the user's own configuration; no shell, as for ssh(1)
-            command, stdin=subprocess.DEVNULL, capture_output=True, check=False, timeout=_left(deadline)
-        )
+        run = run_limited(command, _left(deadline))
     except subprocess.TimeoutExpired as error:
         raise Unreachable(what, "it did not end in time", shlex.join(command)) from error
     except OSError as error:
@@ -134,7 +134,7 @@ def _left(deadline: float) -> float:
 
 def _text(file: Path) -> str:
     try:
-        return file.read_text(errors="replace")
+        return read_bytes(file, LARGEST_DOCUMENT).decode(errors="replace")
     except FileNotFoundError:
         return ""
     except OSError as error:

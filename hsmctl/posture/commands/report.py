@@ -12,6 +12,7 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_atomically
+from hsmctl.base.text_file import read_bytes
 from hsmctl.cli.output import USUAL
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Shared, passphrase_file_option, verb
@@ -177,9 +178,7 @@ def _write(file: Path, data: bytes) -> None:
 
 def _read(file: Path) -> bytes:
     try:
-        if file.stat().st_size > _MOST_BYTES:
-            raise UsageError(str(file), "it is larger than a report can be", "give the file of posture report")
-        return file.read_bytes()
+        return read_bytes(file, _MOST_BYTES)
     except OSError as error:
         raise UsageError(str(file), error.strerror or str(error), "give the file that the signer sent") from error
 

@@ -8,11 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.posture.rules.estate import Estate, EstateObject, UnreadKind
 
 SCHEMA = "posture.snapshot@1"
-_MOST_BYTES = 64 * 1024 * 1024
 """Larger than the snapshot of a thousand clusters."""
 
 
@@ -23,9 +22,7 @@ def read_snapshot(path: Path) -> Estate:
         UsageError: the file cannot be read, or is no snapshot.
     """
     try:
-        if path.stat().st_size > _MOST_BYTES:
-            raise UsageError(str(path), "it is larger than a snapshot can be", "hsmctl posture snapshot --out FILE")
-        document = json.loads(decoded(path.read_bytes(), str(path)))
+        document = json.loads(read_text(path, LARGEST_DOCUMENT))
         if document["schema"] != f"hsmctl/{SCHEMA}":
             raise UsageError(str(path), f"it holds {document['schema']}", "hsmctl posture snapshot --out FILE")
         return _estate(document["data"])

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Any
 
 from hsmctl.aws.errors import translated
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.cluster.ports import AuditLogEntries
 from hsmctl.cluster.rules.audit_log import AuditEntry, entry
 from hsmctl.status.ports import CloudTrailEvents
@@ -19,6 +19,8 @@ from hsmctl.status.rules.timeline import CloudTrailEvent
 _CLOUDHSM = "cloudhsm.amazonaws.com"
 _MAX_PAGES = 40
 """Most pages to read, 50 events each: LookupEvents allows two requests per second and account."""
+_MAX_ENTRIES = 250_000
+"""Most entries to read of one HSM's audit log."""
 _IDS = re.compile(r"\b(?:cluster|hsm|backup|eni|sg|subnet|cks)-[0-9a-z]+\b|arn:[a-z-]+:kms:[\w:-]+:key/[\w-]+")
 _STREAM_TIME_DELAY = timedelta(hours=2)
 """CloudWatch Logs may report a stream's last event time this late (API reference: usually within an hour)."""
@@ -97,22 +99,28 @@ class AwsAuditLog:
                 ) from error
 
     def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
-        """Audit log entries of one HSM."""
+        """Audit log entries of one HSM.
+
+        Raises:
+            Unreachable: there are too many. A part of them would look as if the HSM had missed changes.
+        """
         asked: dict[str, Any] = {
             "logGroupName": _group(cluster_id),
             "logStreamNames": [hsm_id],
             "startTime": int(since.timestamp() * 1000),
             "endTime": int(until.timestamp() * 1000),
         }
-        texts: list[str] = []
+        read: list[AuditEntry | None] = []
         with translated("logs:FilterLogEvents"):
             while True:
                 page = self._client.filter_log_events(**asked)
-                texts += [raw["message"] for raw in page["events"]]
+                read += [_entry(raw["message"]) for raw in page["events"]]
+                if len(read) > _MAX_ENTRIES:
+                    why = f"more than {_MAX_ENTRIES:,} entries in this period"
+                    raise Unreachable(f"audit log of {hsm_id}", why, "choose a shorter period with --since")
                 if not page.get("nextToken"):
                     break
                 asked["nextToken"] = page["nextToken"]
-        read = list(map(_entry, texts))
         entries = [each for each in read if each is not None]
         return AuditLogEntries(entries=entries, unreadable=len(read) - len(entries))
 
