@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from hsmctl.host.cli_ports import SigningKeys
     from hsmctl.host.ports import Clients
     from hsmctl.key.repair_plans import KeyRepair
+    from hsmctl.kms.services import KmsServices
     from hsmctl.lab_client.lab import LabService
     from hsmctl.lab_client.tools import LabServices
     from hsmctl.posture.posture import PostureService
@@ -155,6 +156,23 @@ class Hsmctl(ClusterServices):
         )
 
     @cached_property
+    def kms(self) -> KmsServices:
+        """KMS key stores and keys."""
+        from hsmctl.kms.services import KmsServices
+
+        return KmsServices(
+            ports=self.ports,
+            drafts=self.drafts("kms"),
+            readiness=self.readiness,
+            admins=lambda: self.admins,
+            tokens=lambda: self.keys,
+            place=self._replica,
+            customer_ca=self.context.customer_ca,
+            every=self.look_seconds,
+            late=self.late_seconds,
+        )
+
+    @cached_property
     def posture(self) -> PostureService:
         """The security posture of clusters and their account."""
         from hsmctl.posture.posture import PostureService
@@ -224,6 +242,7 @@ class Hsmctl(ClusterServices):
             "key": lambda: self.keys.playbook,
             "cluster": lambda: self.cluster.playbook(),
             "client": lambda: self.client.playbook,
+            "kms": lambda: self.kms.playbook(),
             "mtls": lambda: self.mtls.playbook,
             "backup": lambda: self.backup.playbook(),
             "user": lambda: self.user.playbook,

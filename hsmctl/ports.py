@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from hsmctl.host.cli_ports import Consoles
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.ports import Clients
+    from hsmctl.kms.ports import KmsPorts
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.ports import NetworkCache, NetworkReader
     from hsmctl.posture.ports import AccountAccess, AccountRecords, VpcSettings
@@ -161,6 +162,13 @@ class Ports:
         from hsmctl.cluster.io.key_stores import AwsKeyStores
 
         return AwsKeyStores(partial(self.aws.client, "kms", self.aws.plane.region))
+
+    @cached_property
+    def kms(self) -> KmsPorts:
+        """KMS keys, and changes of key stores."""
+        from hsmctl.kms.io.aws_ports import kms_ports
+
+        return kms_ports(self.aws)
 
     @cached_property
     def metrics(self) -> Metrics:

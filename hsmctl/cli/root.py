@@ -36,6 +36,7 @@ _SECTIONS: Mapping[str, Mapping[str, str]] = {
     },
     "Keys": {
         "key": "Manage, use, copy and check keys.",
+        "kms": "Manage KMS key stores and their keys, and import keys into KMS.",
         "token": "Show and test PKCS#11 tokens.",
     },
     "Access": {
@@ -74,6 +75,7 @@ MODULES: Mapping[str, str] = {
     "team": "hsmctl.team.commands.team",
     "journal": "hsmctl.team.commands.journal",
     "key": "hsmctl.key.commands.key",
+    "kms": "hsmctl.kms.commands.kms",
     "token": "hsmctl.key.commands.token",
     "user": "hsmctl.access.commands.user",
     "quorum": "hsmctl.access.commands.quorum",

@@ -10,12 +10,16 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve
-from hsmctl.lab.aws.kms import key_store_handlers
+from hsmctl.lab.aws.kms import EmulatedKms
+from hsmctl.lab.aws.kms_session import ClusterSession
+from hsmctl.lab.aws.kms_state import KmsSurroundings
 from hsmctl.lab.aws.network_operations import network_gaps
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
 from hsmctl.lab.client.host import EmulatedHost
@@ -33,6 +37,7 @@ from hsmctl.lab.faults.key import KeyFaults
 from hsmctl.lab.faults.policy import PolicyFaults
 from hsmctl.lab.faults.process import CloudFaults, ProcessFaults, ReplicationFaults
 from hsmctl.lab.faults.service import ServiceFaults
+from hsmctl.lab.faults.subnet import SubnetFaults
 from hsmctl.lab.faults.user import UserFaults
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.folder_owner import AlreadyLocked, end_owner, lock_file, still_owned
@@ -112,24 +117,44 @@ class _Parts:
         self.fleet.on_change = self.network.update_hsms
         self.fleet.on_activated = self.service.activate
         self.client = EmulatedHost(lab.client)
-        self.create_router = create_router(
+        subnet = SubnetFaults(active, configuration.subnets[max(configuration.subnets)])
+        router = create_router(
             TamperedService(self.service, active),
             self.rest,
             vpc.account_id,
             configuration.access_key_id,
             AwsFaults(active, REGION).before,
             {
-                **network_gaps(self.network.document, REGION, self.rest, beside=lambda: self.rest.changed),
-                **key_store_handlers(lab.aws / "kms.json", REGION, self.service.clusters, time.time),
+                **network_gaps(
+                    lambda: subnet.shown_in(self.network.document()),
+                    REGION,
+                    self.rest,
+                    beside=lambda: self.rest.changed,
+                ),
             },
             create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, time.time),
         )
+        kms = self._kms(lab, configuration, subnet)
+        self.create_router = replace(router, services={**router.services, "kms": kms})
         self.injector = FaultInjector(
             active=active,
             clock=time.time,
             exists=self.fleet.hsm,
             handlers=self._handlers(lab, active, effects),
         )
+
+    def _kms(self, lab: LabFolder, configuration: LabConfiguration, subnet: SubnetFaults) -> EmulatedKms:
+        surroundings = KmsSurroundings(
+            account_id=configuration.account_id,
+            region=REGION,
+            clock=time.time,
+            delay=configuration.options.delay,
+            clusters=self.service.clusters,
+            free_addresses=subnet.free_addresses,
+            log_in=partial(ClusterSession, lab.aws / "kms-anchor.pem"),
+            has_fault=lambda name: bool(subnet.active.of(name)),
+        )
+        return EmulatedKms(lab.aws, surroundings, self.rest, beside=lambda: self.rest.changed)
 
     def _handlers(self, lab: LabFolder, active: ActiveFaults, effects: Effects) -> Mapping[Family, Handler]:
         """The fault handlers by family."""

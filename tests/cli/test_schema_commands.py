@@ -119,6 +119,8 @@ ON_A_TOKEN = {
 """Answers that need a real token; tests/support/key_token.py checks them against their schemas."""
 IN_A_TEAM = {"team.status@1", "team.unlock@1", "team.offline@1"}
 """Answers that need a shared state; tests/team checks them against their schemas."""
+WITH_KMS = {"kms.store.list@1", "kms.store.show@1", "kms.store.preflight@1", "kms.key.list@1", "kms.key.usage@1"}
+"""Answers that need KMS; tests/support/kms_world.py checks them against their schemas."""
 
 
 def views() -> Iterator[View[Any]]:
@@ -131,7 +133,7 @@ def views() -> Iterator[View[Any]]:
 
 
 def test_every_answer_has_a_shipped_schema() -> None:
-    pinned = {*COMMANDS, *ON_A_TOKEN, *IN_A_TEAM}
+    pinned = {*COMMANDS, *ON_A_TOKEN, *WITH_KMS, *IN_A_TEAM}
     assert {view.schema for view in views()} == pinned
     assert {path.stem for path in FOLDER.iterdir()} == pinned
 

@@ -1,8 +1,7 @@
-"""Tests key stores, backups, cluster changes, metrics and holds against the emulated AWS, with the real boto3."""
+"""Tests backups, cluster changes, metrics and holds against the emulated AWS, with the real boto3."""
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -14,7 +13,6 @@ from emulated_aws import (
     OTHER_REGION,
     REGION,
     SUBNET_IDS,
-    ZONES,
     BotoClient,
     EmulatedAws,
     active,
@@ -34,30 +32,15 @@ from hsmctl.change.rules.hold import Hold
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.backup import shared_with, sharing_policy
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS
-from hsmctl.host.rules.error_explanation import explain
-from hsmctl.lab.aws.kms import key_store_handlers
-from hsmctl.lab.aws.router import Router
-from hsmctl.lab.aws.sts import Sts
-
-ANCHOR, PASSWORD = "anchor", "kmsuserpassword"
-
-
-class WithKms(EmulatedAws):
-    """The emulated AWS with custom key stores."""
-
-    def make_router(self) -> Router:
-        stores = key_store_handlers(self.folder.path / "kms.json", REGION, self.cloudhsm.clusters, self.now)
-        return Router(services={"cloudhsm": self}, gaps={("sts", "GetCallerIdentity"): Sts("1").answer, **stores})
 
 
 @pytest.fixture
 def emulated(tmp_path: Path) -> Iterator[EmulatedAws]:
-    with WithKms(tmp_path) as emulated:
+    with EmulatedAws(tmp_path) as emulated:
         yield emulated
 
 
@@ -71,38 +54,6 @@ def aws(emulated: EmulatedAws) -> Aws:
     return Aws(
         region=REGION, endpoint_url=emulated.url, access_key_id=KEY_ID, secret_access_key=Secret("secret"), tries=1
     )
-
-
-def stored(aws: Aws) -> AwsKeyStores:
-    return AwsKeyStores(lambda: aws.client("kms", REGION))
-
-
-def test_a_key_store_from_creation_to_deletion(emulated: EmulatedAws, hsms: BotoClient, aws: Aws) -> None:
-    cluster_id = active(emulated, hsms)
-    kms = emulated.client("kms")
-    wanted = {
-        "CustomKeyStoreName": "orders",
-        "CloudHsmClusterId": cluster_id,
-        "TrustAnchorCertificate": ANCHOR,
-        "KeyStorePassword": PASSWORD,
-    }
-    with pytest.raises(kms.exceptions.CloudHsmClusterInvalidConfigurationException):
-        kms.create_custom_key_store(**wanted)
-    add_hsm(hsms, cluster_id, ZONES[1])
-    described(hsms, cluster_id)
-    assert stored(aws).all() == ()
-    store_id = kms.create_custom_key_store(**wanted)["CustomKeyStoreId"]
-    (found,) = stored(aws).all()
-    assert (found.name, found.cluster_id, found.state) == ("orders", cluster_id, "disconnected")
-    with pytest.raises(kms.exceptions.CloudHsmClusterInUseException):
-        kms.create_custom_key_store(**{**wanted, "CustomKeyStoreName": "others"})
-    kms.connect_custom_key_store(CustomKeyStoreId=store_id)
-    assert stored(aws).all()[0].state == "connected"
-    with pytest.raises(kms.exceptions.CustomKeyStoreInvalidStateException):
-        kms.delete_custom_key_store(CustomKeyStoreId=store_id)
-    kms.disconnect_custom_key_store(CustomKeyStoreId=store_id)
-    kms.delete_custom_key_store(CustomKeyStoreId=store_id)
-    assert stored(aws).all() == ()
 
 
 def backups_of(aws: Aws) -> AwsBackups:
@@ -159,16 +110,6 @@ def test_a_restored_cluster_shows_its_backup(emulated: EmulatedAws, hsms: BotoCl
         hsm_type="hsm2m.medium", subnets=SUBNET_IDS, mode="FIPS", tags={}, source_backup=backup.backup_id
     )
     assert aws.plane.clusters([restored.cluster_id])[0].source_backup_id == backup.backup_id
-
-
-def test_why_a_key_store_failed_is_read_and_explained(emulated: EmulatedAws, aws: Aws) -> None:
-    store = {"CustomKeyStoreId": "cks-1", "CustomKeyStoreName": "orders", "CloudHsmClusterId": "cluster-a2b3c4d5e6f"}
-    failed = {**store, "ConnectionState": "FAILED", "ConnectionErrorCode": "USER_NOT_FOUND", "CreationDate": 1.0}
-    (emulated.folder.path / "kms.json").write_text(json.dumps([failed]))
-    (found,) = stored(aws).all()
-    assert (found.state, found.error) == ("failed", "USER_NOT_FOUND")
-    (explained,) = explain(f"the key store is FAILED: {found.error}")
-    assert explained.means == "the user kmsuser does not exist on every HSM"
 
 
 def test_another_region_has_its_own_clusters(hsms: BotoClient, aws: Aws) -> None:

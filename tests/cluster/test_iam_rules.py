@@ -38,6 +38,7 @@ def test_every_call_is_allowed_by_a_role_and_readers_have_no_other() -> None:
     assert calls() <= set.union(*map(allowed, PolicyRole))
     assert allowed(PolicyRole.AUDITOR) <= calls()
     reads = {action for action in calls() if action.partition(":")[2].startswith(READS)}
+    reads.remove("kms:GetParametersForImport")  # it begins an import
     assert reads <= allowed(PolicyRole.AUDITOR)
     assert reads - allowed(PolicyRole.VIEWER) == allowed(PolicyRole.AUDITOR) - allowed(PolicyRole.VIEWER) - {REPORT}
 

@@ -64,6 +64,10 @@ cloud-failing        3 3 3 3 3
 cloud-slow           0 0 0 0 0
 region-down          3 3 3 3 3
 kms-denied           6 6 0 0 0  KMS stores
+kms-failing          0 0 0 0 0
+kms-time-up          0 0 0 0 0
+subnet-full          0 0 0 0 0
+subnet-deleted       0 0 0 0 0
 metrics-denied       6 6 6 0 0  control, health, sessions
 s3-down              0 0 0 0 0
 trail-denied         0 0 0 0 0

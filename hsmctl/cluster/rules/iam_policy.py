@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from hsmctl.cluster.rules import kms_actions
+
 
 class PolicyRole(StrEnum):
     """What the owner of a policy can do with hsmctl."""
@@ -25,6 +27,8 @@ class PolicyRole(StrEnum):
     """A scaler that can also create and initialize clusters."""
     BACKUP = "backup"
     """Lists, copies, shares, retains, deletes and restores backups."""
+    KMS = "kms"
+    """A viewer that can also manage KMS key stores and keys, except deleting them."""
     BREAK_GLASS = "break-glass"
     """Changes that cannot be undone: assume this role only with a reason, and set an alarm on its use."""
 
@@ -109,6 +113,7 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
         PolicyRole.SCALER: _scaler,
         PolicyRole.PROVISIONER: _provisioner,
         PolicyRole.BACKUP: _backup,
+        PolicyRole.KMS: _kms,
         PolicyRole.BREAK_GLASS: _break_glass,
     }[role](scope)
 
@@ -121,6 +126,7 @@ def _viewer(scope: PolicyScope) -> tuple[Statement, ...]:
             sid="CloudHsmSharing", actions=("cloudhsm:GetResourcePolicy",), resources=(scope.arn("backup", "*"),)
         ),
         Statement(sid="NetworkRead", actions=_NETWORK),
+        Statement(sid="KmsRead", actions=kms_actions.READ),
         Statement(sid="HealthRead", actions=("cloudwatch:GetMetricData",)),
         Statement(
             sid="AuditLogRead",
@@ -209,6 +215,31 @@ def _backup(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
+def _kms(scope: PolicyScope) -> tuple[Statement, ...]:
+    service = {"StringEquals": {"iam:AWSServiceName": "cks.kms.amazonaws.com"}}
+    aliases = f"arn:{scope.partition}:kms:{scope.region}:{scope.account}:alias/*"
+    return (
+        *_viewer(scope),
+        Statement(sid="KeyStores", actions=kms_actions.STORES),
+        *_on_kms_keys("KmsKeys", kms_actions.KEYS),
+        Statement(
+            sid="KmsTagNewKeys",
+            actions=("kms:TagResource",),
+            conditions={"ForAllValues:StringEquals": {"aws:TagKeys": kms_actions.REQUEST_TAG}},
+        ),
+        Statement(sid="KmsAliases", actions=("kms:CreateAlias",), resources=(aliases,)),
+        Statement(sid="KmsServiceRole", actions=("iam:CreateServiceLinkedRole",), conditions=service),
+    )
+
+
+def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
+    """Statements for the keys of key stores and imported keys, and for no other KMS key."""
+    return tuple(
+        Statement(sid=sid + kind, actions=actions, conditions={"StringEquals": {"kms:KeyOrigin": origin}})
+        for kind, origin in (("OfStores", "AWS_CLOUDHSM"), ("Imported", "EXTERNAL"))
+    )
+
+
 def _break_glass(scope: PolicyScope) -> tuple[Statement, ...]:
     return (
         *_viewer(scope),
@@ -219,5 +250,7 @@ def _break_glass(scope: PolicyScope) -> tuple[Statement, ...]:
         ),
         Statement(sid="DestroyHsm", actions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface")),
         Statement(sid="DestroyBackup", actions=("cloudhsm:DeleteBackup",), resources=(scope.arn("backup", "*"),)),
+        Statement(sid="DestroyKeyStore", actions=("kms:DeleteCustomKeyStore",)),
+        *_on_kms_keys("DestroyKmsKeys", ("kms:ScheduleKeyDeletion",)),
         Statement(sid="DestroyGroup", actions=("ec2:DeleteSecurityGroup",)),
     )

@@ -185,14 +185,16 @@ def _redacted(value: object) -> Any:  # noqa: ANN401 - JSON
     """The value with CloudTrail's member names, hidden passwords and shortened texts."""
     match value:
         case dict():
-            return {
-                _camel(name): _HIDDEN if "password" in name.lower() else _redacted(item) for name, item in value.items()
-            }
+            return {_camel(name): _HIDDEN if _is_secret(name) else _redacted(item) for name, item in value.items()}
         case list():
             return [_redacted(item) for item in value]
         case str() if len(value) > _LONGEST:
             return f"{value[:40]}..."
     return value
+
+
+def _is_secret(name: str) -> bool:
+    return any(word in name.lower() for word in ("password", "plaintext", "importtoken"))
 
 
 def _camel(name: str) -> str:

@@ -1,144 +1,114 @@
-"""KMS custom key stores for the lab's clusters: create, connect, disconnect and delete.
+"""The emulated KMS: key stores, their keys and keys with imported material, in the lab's region.
 
-Requirements follow the developer guide (create-keystore): an ACTIVE cluster with two ACTIVE HSMs in different zones
-that no other store uses. Keys in these stores are not emulated; moto answers all other KMS operations.
+moto answers for all other keys and regions.
 """
 
 from __future__ import annotations
 
 import json
-import secrets
-from collections.abc import Callable, Mapping
-from functools import partial
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
-from hsmctl.aws.cluster import ClusterState
-from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
+from hsmctl.lab.aws import kms_keys, kms_stores
 from hsmctl.lab.aws.json_model import JsonModel, Members
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
-from hsmctl.lab.aws.router import Gap
-from hsmctl.lab.folder import write_private
+from hsmctl.lab.aws.kms_state import Entry, KmsState, KmsSurroundings
+from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call, not_implemented
 
-Store = dict[str, Any]
-"""A key store in the format of DescribeCustomKeyStores."""
-
-
-def key_store_handlers(
-    path: Path, region: str, clusters: Callable[[], list[ClusterRecord]], clock: Callable[[], float]
-) -> Mapping[tuple[str, str], Gap]:
-    """The handlers of all operations on custom key stores; the stores are saved in a file."""
-    stores = _Stores(path, region, clusters, clock)
-    return {("kms", name): partial(stores.answer, name) for name in _OPERATIONS}
+_OWN_ORIGINS = ("AWS_CLOUDHSM", "EXTERNAL")
+_PAGE = 100
 
 
-class _Stores:
-    def __init__(
-        self, path: Path, region: str, clusters: Callable[[], list[ClusterRecord]], clock: Callable[[], float]
-    ) -> None:
-        self._path = path
-        self._region = region
-        self._clusters = clusters
-        self._clock = clock
+class EmulatedKms:
+    """The service; its signing name is `kms`. `beside` tells whether `rest` (moto) can have keys."""
+
+    def __init__(self, folder: Path, lab: KmsSurroundings, rest: AwsService, beside: Callable[[], bool]) -> None:
+        self._state = KmsState(folder, lab)
+        self._rest = rest
+        self._beside = beside
         self._model = JsonModel("kms", "2014-11-01", "ValidationException")
+        self._one_at_a_time = threading.Lock()
 
-    def answer(self, operation: str, call: Call) -> Answer:
+    def answer(self, call: Call) -> Answer:
+        """Answer a request.
+
+        Raises:
+            AwsError: the request is refused.
+        """
+        operation = self._model.operation(call)
         asked = self._model.request(operation, call.body)
-        stores = self._read() if call.region == self._region else []
-        if call.region != self._region and operation != "DescribeCustomKeyStores":
-            raise _refused("CustomKeyStoreNotFoundException", "The lab keeps key stores in its home region only.")
-        result = _OPERATIONS[operation](self, stores, asked)
-        if operation == "DescribeCustomKeyStores":
-            return self._model.answer(operation, result)
-        self._write(stores)
+        result = self._here(call, asked) if call.region == self._state.lab.region else _elsewhere(operation)
+        if result is None:
+            return self._rest.answer(call)
         if not result:
-            # These operations have an empty output, for which the model has no shape.
+            # The model has no shape for an empty output.
             return Answer(body=b"{}", content_type="application/x-amz-json-1.1")
         return self._model.answer(operation, result)
 
-    def describe(self, stores: list[Store], asked: Members) -> Members:
-        wanted = {"CustomKeyStoreId", "CustomKeyStoreName"} & asked.keys()
-        found = [store for store in stores if all(store[name] == asked[name] for name in wanted)]
-        if wanted and not found:
-            raise _refused("CustomKeyStoreNotFoundException", "There is no such custom key store.")
-        return {"CustomKeyStores": found, "Truncated": False}
+    def _here(self, call: Call, asked: Members) -> Members | None:
+        with self._one_at_a_time:
+            try:
+                kms_stores.finish_connecting(self._state)
+                kms_keys.end_waiting_periods(self._state)
+                return self._run(call, asked)
+            finally:
+                self._state.save()
 
-    def create(self, stores: list[Store], asked: Members) -> Members:
-        missing = {"CloudHsmClusterId", "TrustAnchorCertificate", "KeyStorePassword"} - asked.keys()
-        if missing:
-            raise _refused("ValidationException", f"{', '.join(sorted(missing))} must be given.")
-        if any(store["CustomKeyStoreName"] == asked["CustomKeyStoreName"] for store in stores):
-            raise _refused("CustomKeyStoreNameInUseException", "The name is in use.")
-        self._check_cluster(stores, asked["CloudHsmClusterId"])
-        store = {
-            "CustomKeyStoreId": f"cks-{secrets.token_hex(8)}0",
-            "CustomKeyStoreName": asked["CustomKeyStoreName"],
-            "CloudHsmClusterId": asked["CloudHsmClusterId"],
-            "TrustAnchorCertificate": asked["TrustAnchorCertificate"],
-            "ConnectionState": "DISCONNECTED",
-            "CreationDate": self._clock(),
-            "CustomKeyStoreType": "AWS_CLOUDHSM",
-        }
-        stores.append(store)
-        return {"CustomKeyStoreId": store["CustomKeyStoreId"]}
+    def _run(self, call: Call, asked: Members) -> Members | None:
+        """The result of an operation; None if moto has to answer."""
+        state = self._state
+        match call.operation:
+            case name if name in kms_stores.OPERATIONS:
+                return kms_stores.OPERATIONS[name](state, asked)
+            case "CreateKey":
+                return kms_keys.create_key(state, asked) if asked.get("Origin") in _OWN_ORIGINS else None
+            case "ListKeys":
+                own = [{"KeyId": key["KeyId"], "KeyArn": key["Arn"]} for key in state.keys]
+                return _page("Keys", own + self._of_moto(call, "Keys"), asked)
+            case "ListAliases":
+                return _page("Aliases", self._aliases(call, asked.get("KeyId", "").rpartition("/")[2]), asked)
+        return self._on_key(call.operation, asked)
 
-    def connect(self, stores: list[Store], asked: Members) -> Members:
-        return self._move(stores, asked, "DISCONNECTED", "CONNECTED")
+    def _on_key(self, operation: str, asked: Members) -> Members | None:
+        from hsmctl.lab.aws import kms_import, kms_use
 
-    def disconnect(self, stores: list[Store], asked: Members) -> Members:
-        return self._move(stores, asked, "CONNECTED", "DISCONNECTED")
+        name = asked.get("KeyId") or asked.get("TargetKeyId") or asked.get("AliasName")
+        key = self._state.key(name or kms_use.key_of_ciphertext(asked.get("CiphertextBlob", "")))
+        if key is None:
+            if operation == "DescribeKey" and "alias/aws/" not in str(name) and not self._beside():
+                raise AwsError("NotFoundException", f"Key '{name}' does not exist.")
+            return None
+        operations = {**kms_keys.OPERATIONS, **kms_import.OPERATIONS, **kms_use.OPERATIONS}
+        if operation not in operations:
+            raise not_implemented(f"{operation} for a key with origin {key['Origin']}")
+        return operations[operation](self._state, key, asked)
 
-    def delete(self, stores: list[Store], asked: Members) -> Members:
-        store = _named(stores, asked)
-        if store["ConnectionState"] != "DISCONNECTED":
-            raise _refused("CustomKeyStoreInvalidStateException", f"It is {store['ConnectionState']}.")
-        stores.remove(store)
-        return {}
+    def _aliases(self, call: Call, key_id: str) -> list[Entry]:
+        own = [
+            {"AliasName": alias, "AliasArn": self._state.arn(alias), "TargetKeyId": key["KeyId"]}
+            for key in self._state.keys
+            for alias in key["aliases"]
+        ]
+        return [row for row in own + self._of_moto(call, "Aliases") if key_id in ("", row.get("TargetKeyId"))]
 
-    def _move(self, stores: list[Store], asked: Members, before: str, after: str) -> Members:
-        store = _named(stores, asked)
-        if store["ConnectionState"] != before:
-            raise _refused("CustomKeyStoreInvalidStateException", f"It is {store['ConnectionState']}.")
-        store["ConnectionState"] = after
-        return {}
-
-    def _check_cluster(self, stores: list[Store], cluster_id: str) -> None:
-        cluster = next((each for each in self._clusters() if each.cluster_id == cluster_id), None)
-        if cluster is None:
-            raise _refused("CloudHsmClusterNotFoundException", f"{cluster_id} is not in this account and region.")
-        if cluster.state is not ClusterState.ACTIVE:
-            raise _refused("CloudHsmClusterNotActiveException", f"{cluster_id} is {cluster.state.upper()}.")
-        if len({hsm.zone for hsm in cluster.active_hsms}) < 2:
-            raise _refused(
-                "CloudHsmClusterInvalidConfigurationException",
-                f"{cluster_id} needs at least two active HSMs in different Availability Zones.",
-            )
-        if any(store["CloudHsmClusterId"] == cluster_id for store in stores):
-            raise _refused("CloudHsmClusterInUseException", f"{cluster_id} has a custom key store.")
-
-    def _read(self) -> list[Store]:
-        stores: list[Store] = json.loads(self._path.read_text()) if self._path.exists() else []
-        return stores
-
-    def _write(self, stores: list[Store]) -> None:
-        write_private(self._path, json.dumps(stores).encode())
+    def _of_moto(self, call: Call, member: str) -> list[Entry]:
+        return list(json.loads(self._rest.answer(replace(call, body=b"{}")).body)[member]) if self._beside() else []
 
 
-def _named(stores: list[Store], asked: Members) -> Store:
-    for store in stores:
-        if store["CustomKeyStoreId"] == asked["CustomKeyStoreId"]:
-            return store
-    raise _refused("CustomKeyStoreNotFoundException", "There is no such custom key store.")
+def _elsewhere(operation: str) -> Members | None:
+    """The result in another region, which has no key stores."""
+    if operation == "DescribeCustomKeyStores":
+        return {"CustomKeyStores": [], "Truncated": False}
+    if operation in kms_stores.OPERATIONS:
+        raise AwsError("CustomKeyStoreNotFoundException", "The lab keeps key stores in its home region only.")
+    return None
 
 
-def _refused(code: str, message: str) -> AwsError:
-    return AwsError(code, message)
-
-
-_OPERATIONS: Mapping[str, Callable[[_Stores, list[Store], Members], Members]] = {
-    "DescribeCustomKeyStores": _Stores.describe,
-    "CreateCustomKeyStore": _Stores.create,
-    "ConnectCustomKeyStore": _Stores.connect,
-    "DisconnectCustomKeyStore": _Stores.disconnect,
-    "DeleteCustomKeyStore": _Stores.delete,
-}
+def _page(member: str, rows: Sequence[Entry], asked: Members) -> Members:
+    marker = asked.get("Marker", "0")
+    if not marker.isdecimal():
+        raise AwsError("InvalidMarkerException", "The marker is not valid.")
+    end = int(marker) + asked.get("Limit", _PAGE)
+    more = end < len(rows)
+    return {member: rows[int(marker) : end], "Truncated": more, "NextMarker": str(end) if more else None}

@@ -1,0 +1,110 @@
+"""`kms key list` and `usage`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import click
+
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.text_format import instant
+from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, details, table
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.time_option import TimeOption
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.kms.commands.options import admin_access, store_argument
+from hsmctl.kms.rules.key_list import Backing, KmsKeyEntry, KmsKeyList
+from hsmctl.kms.rules.usage import KeyCaller, KmsKeyUsage
+
+
+@verb("list", "hsmctl --lab kms key list", "hsmctl -c prod kms key list orders --compare")
+@store_argument
+@click.option("--compare", is_flag=True, help="Log in as admin, and find missing and orphaned keys in the cluster.")
+@through(approved=False)
+@time_limited("3m")
+def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compare: bool) -> int:
+    """List the KMS keys of one key store, or those of all key stores and the imported ones.
+
+    Exit 1 if key material is missing, orphaned or expires within 14 days, 6 if something could not be read.
+    """
+    kms = session.hsmctl.kms
+    one = kms.checks.find(store, reach.cluster) if store or reach.cluster or compare else None
+    if one and compare:
+        found = kms.reader.compare(one, admin_access(reach, one.cluster_id))
+    else:
+        found = kms.reader.list((one,) if one else kms.checks.stores.all(), imported=one is None)
+    partial = found.unknown or any(entry.backing is Backing.UNKNOWN for entry in found.entries)
+    code = ExitCode.NO if any(each.problem for each in found.entries) else ExitCode.PARTIAL if partial else ExitCode.OK
+    return session.show(LIST, found, region=kms.checks.plane.region, warnings=found.unknown, code=code)
+
+
+@verb("usage", "hsmctl -c prod kms key usage alias/orders --since 24h")
+@click.argument("kms_key")
+@click.option("--since", type=TimeOption(), default="30d", show_default=True, help="Start; at most 90 days ago.")
+@time_limited("2m")
+def usage(session: Session, kms_key: str, since: TimeOption.Value) -> int:
+    """Show when a KMS key was last used, and by whom, from CloudTrail.
+
+    Exit 6 if a source, or a part of the time, could not be read.
+    """
+    kms, now = session.hsmctl.kms, session.hsmctl.clock.now()
+    if since.at(now) > now:
+        raise UsageError(f"--since {instant(since.at(now))}", "it is in the future", "--since 24h")
+    found = kms.reader.usage(kms.reader.find(kms_key), since.at(now))
+    code = ExitCode.PARTIAL if found.unknown else ExitCode.OK
+    return session.show(USAGE, found, region=kms.checks.plane.region, warnings=found.unknown, code=code)
+
+
+def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:
+    columns: tuple[Column[KmsKeyEntry], ...] = (
+        Column(title="KEY", cell=lambda row: row.name, shrinks=True),
+        Column(title="STATE", cell=lambda row: f"{row.mark.glyph} {row.state}"),
+        Column(title="STORE", cell=lambda row: row.store or "(imported)", shrinks=True),
+        Column(title="IN CLUSTER", cell=lambda row: row.backing or ""),
+        Column(title="ENDS", cell=lambda row: row.ends),
+        Column(title="ID", cell=lambda row: row.key_id, wide=True),
+        Column(title="REFERENCE", cell=lambda row: row.reference or "", wide=True),
+        Column(title="TYPE", cell=lambda row: row.key.spec if row.key else "", wide=True),
+        Column(title="DESCRIPTION", cell=lambda row: row.key.description if row.key else "", wide=True),
+    )
+    yield from table(columns, found.entries, wide=page.wide, width=page.width)
+    for entry in found.entries:
+        if entry.problem:
+            yield from ("", f"{entry.name}: {entry.problem}", f"  fix: {entry.fix}")
+
+
+def _usage_lines(found: KmsKeyUsage, page: Page) -> Iterator[str]:
+    columns: tuple[Column[KeyCaller], ...] = (
+        Column(title="CALLER", cell=lambda row: row.who, shrinks=True),
+        Column(title="THROUGH", cell=lambda row: row.through or "", shrinks=True),
+        Column(title="OPERATION", cell=lambda row: row.operation),
+        Column(title="CALLS", cell=lambda row: f"{row.calls:,}", right=True),
+        Column(title="REFUSED", cell=lambda row: f"{row.refused:,}" if row.refused else "", right=True),
+        Column(title="LAST", cell=lambda row: instant(row.last)),
+    )
+    number = len({row.who for row in found.callers})
+    seen = f"{number} since {instant(found.since)}; CloudTrail is some minutes late" if found.since else "UNKNOWN"
+    last = str(found.last_use or "UNKNOWN")
+    yield from details([("key", found.key.arn), ("state", found.key.state), ("last use", last), ("callers", seen)])
+    if found.callers:
+        yield from ("", *table(columns, found.callers, wide=page.wide, width=page.width))
+
+
+LIST: View[KmsKeyList] = View(
+    schema="kms.key.list@1",
+    document=KmsKeyList,
+    lines=_list_lines,
+    names=lambda found: [entry.key_id for entry in found.entries if entry.key],
+    items=lambda found: found.entries,
+    nothing="no KMS keys of key stores or with imported material were found",
+)
+USAGE: View[KmsKeyUsage] = View(
+    schema="kms.key.usage@1",
+    document=KmsKeyUsage,
+    lines=_usage_lines,
+    names=lambda found: dict.fromkeys(row.who for row in found.callers),
+)
+verbs = (list_keys, usage)

@@ -1,0 +1,23 @@
+"""The noun `kms`."""
+
+from __future__ import annotations
+
+from hsmctl.cli.commands.help import show_page
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import Noun, verb
+from hsmctl.kms.commands import key, key_change, store, store_change
+
+
+@verb("choose", "hsmctl kms choose")
+def choose(session: Session) -> int:
+    """Show how to choose between plain KMS, imported keys, a key store and CloudHSM alone."""
+    return show_page(session, "kms-choose")
+
+
+noun = Noun(
+    "kms",
+    "Manage KMS key stores and their keys, and import keys into KMS.",
+    Noun("store", "Manage KMS key stores on clusters.", *store.verbs, *store_change.verbs),
+    Noun("key", "Manage KMS keys of key stores, and import keys of an HSM.", *key.verbs, *key_change.verbs),
+    choose,
+)

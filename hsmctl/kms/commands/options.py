@@ -1,0 +1,45 @@
+"""Options that several commands of `kms` have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+import click
+
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cli.admin_options import AdminOptions
+from hsmctl.cli.change import ChangeOptions, run_change
+from hsmctl.cli.session import Session
+from hsmctl.host.change_preconditions import AdminAccess
+
+store_argument = click.argument("store", required=False)
+client_option = click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+ca_option = click.option(
+    "--ca", metavar="FILE", default="", help="Certificate of the customer CA. Default: customer_ca of the context."
+)
+_WAIVERS: Mapping[str, str] = {
+    "--allow-failure": "Let KMS try although the cluster does not meet a requirement.",
+    "--allow-outage": "Allow that enabled KMS keys stop working.",
+    "--allow-old-backup": "Allow a cluster from a backup that is older than a KMS key.",
+    "--allow-recent-use": "Allow although the key was used in the last 30 days.",
+    "--now": "Allow although the key is not disabled.",
+}
+
+
+def waiver(option: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    """Add an option that overrides a check; the command passes its value to `run_waived`."""
+    return click.option(option, metavar="REASON", default="", help=_WAIVERS[option])
+
+
+def run_waived(session: Session, wish: ChangeOptions, reasons: Mapping[str, str], make: Callable[[], Plan]) -> int:
+    """Run a change with the checks waived for which a reason was typed."""
+    by_option = {f"--{name.replace('_', '-')}": reason.strip() for name, reason in reasons.items()}
+    return run_change(session, wish, lambda: make().waiving(by_option))
+
+
+def admin_access(reach: AdminOptions, cluster_id: str) -> AdminAccess:
+    """How an admin reaches the cluster. No client host is asked yet, because none may be needed."""
+    host = reach.client or ""
+    return AdminAccess(
+        cluster_id=cluster_id, host=host, admin=reach.admin, admin_key=reach.admin_key, bundle=reach.bundle
+    )

@@ -1,0 +1,196 @@
+"""`kms store list`, `show` and `preflight`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import click
+
+from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
+from hsmctl.aws.metric_values import KeyStore
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, details, table
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.kms.commands.options import ca_option, client_option, store_argument
+from hsmctl.kms.rules.store import FAILED, cause, next_command, store_mark
+
+_MARKS = {"met": Mark.REPORTED, "not met": Mark.BAD, "unknown": Mark.UNREADABLE}
+_NOT_CHECKED = "not checked: the password of kmsuser, other logins as kmsuser, whether it ever had MFA"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyStoreRow:
+    """A key store."""
+
+    store_id: str
+    name: str
+    cluster_id: str
+    state: str
+    """connected, connecting, disconnected, disconnecting or failed."""
+    error: str | None
+    """AWS's ConnectionErrorCode."""
+    cause: str | None
+    repair: str | None
+    """The steps that AWS documents for this error."""
+    next: str | None
+    """The command that brings the key store into use."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequirementRow:
+    """A requirement of KMS."""
+
+    what: str
+    result: str
+    """met, not met or unknown."""
+    grade: str
+    why: str | None
+    fix: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyStoreShown:
+    """A key store, and whether its cluster meets the requirements of KMS."""
+
+    store: KeyStoreRow
+    requirements: tuple[RequirementRow, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StorePreflight:
+    """Whether a cluster meets the requirements for a new key store."""
+
+    cluster_id: str
+    requirements: tuple[RequirementRow, ...]
+
+
+@verb("list", "hsmctl --lab kms store list")
+@time_limited("30s")
+def list_stores(session: Session) -> int:
+    """List the KMS key stores that use a cluster, with the cause of each failure.
+
+    Exit 1 if a key store has failed.
+    """
+    facade = session.hsmctl
+    rows = tuple(map(_row, facade.ports.key_stores.all()))
+    code = ExitCode.NO if any(row.state == FAILED for row in rows) else ExitCode.OK
+    return session.show(LIST, rows, region=facade.aws.plane.region, code=code)
+
+
+@verb("show", "hsmctl -c prod kms store show orders")
+@store_argument
+@client_option
+@time_limited("60s")
+def show(session: Session, store: str | None, client: str | None) -> int:
+    """Show a key store, why it failed, and whether its cluster meets the requirements of KMS.
+
+    KMS says "connected" even after the cluster has lost its HSMs. Exit 1 if the key store has failed or a requirement
+    is not met, 6 if one is unknown.
+    """
+    checks = session.hsmctl.kms.checks
+    found = checks.find(store)
+    rows = tuple(map(_requirement, checks.of_store(found, client)))
+    code = ExitCode.NO if found.state == FAILED else _code(rows)
+    return session.show(
+        SHOW, KeyStoreShown(store=_row(found), requirements=rows), region=checks.plane.region, code=code
+    )
+
+
+@verb("preflight", "hsmctl --lab kms store preflight")
+@click.argument("cluster", required=False)
+@client_option
+@ca_option
+@time_limited("60s")
+def preflight(session: Session, cluster: str | None, client: str | None, ca: str) -> int:
+    """Check whether a cluster can have a new key store. No login is needed.
+
+    Exit 1 if a requirement is not met, 6 if one is unknown.
+    """
+    found = session.hsmctl.cluster.only(cluster)
+    rows = tuple(map(_requirement, session.hsmctl.kms.checks.preflight(found, client, ca)))
+    shown = StorePreflight(cluster_id=found.cluster_id, requirements=rows)
+    return session.show(PREFLIGHT, shown, region=found.region, code=_code(rows))
+
+
+def _row(store: KeyStore) -> KeyStoreRow:
+    known = KEY_STORE_ERRORS.get(store.error)
+    return KeyStoreRow(
+        store_id=store.store_id,
+        name=store.name,
+        cluster_id=store.cluster_id,
+        state=store.state,
+        error=store.error or None,
+        cause=known.means if known else None,
+        repair=known.next if known else None,
+        next=next_command(store) or None,
+    )
+
+
+def _requirement(each: Precondition) -> RequirementRow:
+    result = "met" if each.holds else "unknown" if each.unknown else "not met"
+    fix = None if each.holds else each.way_out
+    return RequirementRow(what=each.what, result=result, grade=each.grade, why=each.why or None, fix=fix)
+
+
+def _code(rows: Sequence[RequirementRow]) -> ExitCode:
+    results = {row.result for row in rows}
+    return ExitCode.NO if "not met" in results else ExitCode.PARTIAL if "unknown" in results else ExitCode.OK
+
+
+def _state(row: KeyStoreRow) -> str:
+    return f"{store_mark(row.state).glyph} {row.state}"
+
+
+def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:
+    columns: tuple[Column[KeyStoreRow], ...] = (
+        Column(title="NAME", cell=lambda row: row.name, shrinks=True),
+        Column(title="STATE", cell=_state),
+        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
+        Column(title="ID", cell=lambda row: row.store_id, shrinks=True),
+    )
+    yield from table(columns, rows, wide=page.wide, width=page.width)
+    for row in rows:
+        if row.error:
+            yield from ("", f"{row.name}: {cause(row.error)}", f"  fix: {row.next}")
+
+
+def _show_lines(shown: KeyStoreShown, _: Page) -> list[str]:
+    row = shown.store
+    names = {"key store": row.name, "id": row.store_id, "cluster": row.cluster_id, "state": _state(row)}
+    failure = {"error": row.error, "cause": row.cause, "repair": row.repair, "next": row.next}
+    pairs = [(name, value or "") for name, value in (names | failure).items()]
+    return [*details(pairs), "", *_requirement_lines(shown.requirements)]
+
+
+def _requirement_lines(rows: Sequence[RequirementRow]) -> Iterator[str]:
+    for row in rows:
+        yield f"{_MARKS[row.result].glyph} {row.what} ({row.grade if row.result == 'met' else row.result})"
+        yield from (f"    {line}" for line in (row.why, row.fix and f"fix: {row.fix}") if line)
+    yield _NOT_CHECKED
+
+
+LIST: View[tuple[KeyStoreRow, ...]] = View(
+    schema="kms.store.list@1",
+    document=tuple[KeyStoreRow, ...],
+    lines=_list_lines,
+    names=lambda rows: [row.store_id for row in rows],
+    items=lambda rows: rows,
+    nothing="no key store uses a cluster; hsmctl kms store preflight checks whether one can",
+)
+SHOW: View[KeyStoreShown] = View(
+    schema="kms.store.show@1", document=KeyStoreShown, lines=_show_lines, names=lambda shown: [shown.store.store_id]
+)
+PREFLIGHT: View[StorePreflight] = View(
+    schema="kms.store.preflight@1",
+    document=StorePreflight,
+    lines=lambda shown, _: _requirement_lines(shown.requirements),
+    names=lambda shown: [shown.cluster_id],
+    items=lambda shown: shown.requirements,
+)
+verbs = (list_stores, show, preflight)

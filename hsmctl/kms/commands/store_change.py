@@ -1,0 +1,120 @@
+"""`kms store create`, `connect`, `disconnect`, `repair` and `delete`."""
+
+from __future__ import annotations
+
+import click
+
+from hsmctl.base.errors import UsageError
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import Completed
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import verb
+from hsmctl.kms.commands.options import admin_access, ca_option, client_option, run_waived, store_argument, waiver
+from hsmctl.kms.rules.store import KmsPassword
+
+_ask_password = click.option(
+    "--ask-password", is_flag=True, help="Ask for the current password of kmsuser; no admin logs in."
+)
+
+
+@verb("create", "hsmctl --lab kms store create orders --dry-run", "hsmctl -c prod kms store create orders")
+@click.argument("name")
+@ca_option
+@_ask_password
+@through()
+@waiver("--allow-failure")
+@changes
+def create(
+    session: Session, name: str, ca: str, reach: AdminOptions, wish: ChangeOptions, *, ask_password: bool, **why: str
+) -> int:
+    """Create a key store on a cluster, with its user kmsuser.
+
+    An admin sets a random password for kmsuser. Only KMS gets it; it is never shown or stored.
+    """
+
+    def plan() -> Plan:
+        cluster = session.hsmctl.cluster.only(reach.cluster)
+        password = KmsPassword.ASK if ask_password else KmsPassword.NEW
+        return session.hsmctl.kms.stores.create(name, cluster, admin_access(reach, cluster.cluster_id), password, ca)
+
+    return run_waived(session, wish, why, plan)
+
+
+@verb("connect", "hsmctl -c prod kms store connect orders")
+@store_argument
+@client_option
+@waiver("--allow-failure")
+@changes
+def connect(session: Session, store: str | None, client: str | None, wish: ChangeOptions, **why: str) -> int:
+    """Connect a key store to its cluster, and wait up to 30 minutes for the result."""
+    kms = session.hsmctl.kms
+    return run_waived(session, wish, why, lambda: kms.stores.connect(kms.checks.find(store), client))
+
+
+@verb("disconnect", "hsmctl -c prod kms store disconnect orders --allow-outage 'change 4711'")
+@store_argument
+@waiver("--allow-outage")
+@changes
+def disconnect(session: Session, store: str | None, wish: ChangeOptions, **why: str) -> int:
+    """Disconnect a key store. Its keys do not work until it is connected again."""
+    kms = session.hsmctl.kms
+    return run_waived(session, wish, why, lambda: kms.stores.disconnect(kms.checks.find(store)))
+
+
+@verb(
+    "repair",
+    "hsmctl -c prod kms store repair orders --dry-run",
+    "hsmctl -c prod kms store repair orders --to-cluster cluster-b3c4d5e6f7g",
+)
+@store_argument
+@click.option(
+    "--to-cluster", metavar="ID", type=Completed("cluster"), help="Use this clone of the cluster from now on."
+)
+@click.option("--new-password", is_flag=True, help="Set a random password for kmsuser, whatever the error is.")
+@_ask_password
+@through()
+@waiver("--allow-failure")
+@waiver("--allow-outage")
+@waiver("--allow-old-backup")
+@changes
+def repair(
+    session: Session,
+    store: str | None,
+    to_cluster: str | None,
+    reach: AdminOptions,
+    wish: ChangeOptions,
+    *,
+    new_password: bool,
+    ask_password: bool,
+    **why: str,
+) -> int:
+    """Repair a key store with the steps that AWS documents for its error code.
+
+    It is disconnected, kmsuser is created, unlocked or given a new password if needed, and it is connected again. For
+    what needs your decision, such as a new HSM or cluster, the commands are printed.
+    """
+    if new_password and ask_password:
+        raise UsageError("--new-password and --ask-password", "they exclude each other", "give only one")
+    password = KmsPassword.NEW if new_password else KmsPassword.ASK if ask_password else None
+
+    def plan() -> Plan:
+        facade = session.hsmctl
+        found = facade.kms.checks.find(store, reach.cluster)
+        to = facade.cluster.show(session.cluster_id(to_cluster)) if to_cluster else None
+        return facade.kms.stores.repair(found, admin_access(reach, (to or found).cluster_id), password, to)
+
+    return run_waived(session, wish, why, plan)
+
+
+@verb("delete", "hsmctl -c prod kms store delete orders --confirm bcdef0")
+@click.argument("store")
+@changes
+def delete(session: Session, store: str, wish: ChangeOptions) -> int:
+    """Delete a disconnected key store that has no KMS keys. The cluster stays."""
+    kms = session.hsmctl.kms
+    return run_change(session, wish, lambda: kms.stores.delete(kms.checks.find(store)))
+
+
+verbs = (create, connect, disconnect, repair, delete)

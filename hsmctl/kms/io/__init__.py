@@ -1,0 +1,1 @@
+"""Requests to KMS and EC2."""

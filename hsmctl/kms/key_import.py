@@ -1,0 +1,193 @@
+"""Imports a key of a token into KMS. The token wraps it with the public key of KMS; hsmctl never has its value.
+
+A secret key is wrapped with RSA-OAEP. A private key is too long for that: it is wrapped with a temporary AES key, and
+that key with RSA-OAEP, which is the format that KMS calls RSA_AES_KEY_WRAP.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from hsmctl.base.errors import Conflict
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import instant
+from hsmctl.change.operations import Runner
+from hsmctl.change.ports import Journal
+from hsmctl.change.rules.operation import Found, OperationFailed
+from hsmctl.change.rules.plan import Action, Effect, Plan, Step
+from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
+from hsmctl.key.rules.kms_keys import IMPORT_RECORD
+from hsmctl.key.services import KeyServices
+from hsmctl.key.transport_keys import aes_key_wrap
+from hsmctl.kms.key_plans import KEY_ID, KmsKeyPlans, check_state, key_id_of, wait_step
+from hsmctl.kms.ports import ImportParameters, KmsKeys
+from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, key_usage
+from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
+from hsmctl.kms.store_steps import repeat
+from hsmctl.token.ports import Token, Value
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.mechanism import Mechanism
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.transport_name import oaep_hash
+from hsmctl.token.token_opener import find_one
+
+_SECONDS = 120.0
+"""Time limit for wrapping."""
+_WRAPS_ONLY: Mapping[str, Value] = {"class": 2, "key_type": 0, "wrap": True, "encrypt": False, "verify": False}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportSource:
+    """A key on its token."""
+
+    replica: Replica
+    key: Key
+    hash: str
+    """The hash for RSA-OAEP that the token supports."""
+    public: bytes
+    """The public key, DER; empty if the token shows none."""
+
+    @property
+    def algorithm(self) -> str:
+        """The WrappingAlgorithm."""
+        secret = self.key.identity.object_class is ObjectClass.SECRET
+        return f"{'RSAES_OAEP' if secret else 'RSA_AES_KEY_WRAP'}_SHA_{self.hash.removeprefix('sha')}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KmsImport:
+    """Plans and runs imports."""
+
+    journal: Journal
+    keys: KmsKeys
+    plans: KmsKeyPlans
+    tokens: Callable[[], KeyServices]
+    place: Callable[[str, str | None], Replica]
+    """The replica with this name, in this cluster if one is given."""
+
+    def source(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> ImportSource:
+        """The secret or private key of this name; raises Conflict if there is none that KMS can import."""
+
+        def look(replica: Replica, token: Token) -> ImportSource:
+            key = find_one(token, name, (ObjectClass.SECRET, ObjectClass.PRIVATE), replica.name)
+            key_spec(key)
+            hash_name = oaep_hash(token.objects.describe())
+            return ImportSource(replica=replica, key=key, hash=hash_name, public=self._public(token, key))
+
+        return self.tokens().door.look(replicas, seconds, look)
+
+    def into_new(self, source: ImportSource, new: NewKmsKey, purpose: str | None, expires: datetime | None) -> Plan:
+        """Create a KMS key and import the key into it."""
+        key, replica = source.key, source.replica
+        description = new.description or f"{key.identity} of {replica.realm or replica.name}"
+        new = replace(new, spec=key_spec(key), usage=key_usage(key, purpose), description=description)
+        steps = (*self.plans.creation_steps(new), *_import_steps(source, expires, {}))
+        return self._plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
+
+    def into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
+        """Import the key into an existing KMS key. If that had material before, KMS accepts only the same again.
+
+        Raises:
+            Conflict: origin, type or state of the KMS key do not allow it.
+        """
+        if (target.origin, target.spec) != (KmsOrigin.IMPORTED, key_spec(source.key)):
+            why = f"it is {target.spec} with origin {target.origin}, not {key_spec(source.key)} with origin EXTERNAL"
+            raise Conflict(f"cannot import into {target.name}", why, "leave out --into to create a KMS key")
+        check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED)
+        steps = _import_steps(source, expires, {KEY_ID: target.arn})
+        return self._plan(source, target.name, target.key_id, steps, expires)
+
+    def runners(self) -> Mapping[Action, Runner]:
+        """The runner of each action; KMS accepts the same material again."""
+        return {Action.IMPORT_KMS_KEY: Runner(self._import, repeat), Action.CHECK_KMS_KEY: Runner(self._check)}
+
+    def _plan(
+        self, source: ImportSource, name: str, subject: str, steps: tuple[Step, ...], expires: datetime | None
+    ) -> Plan:
+        drafts, key = self.plans.drafts, source.key
+        check_expiry(expires, drafts.clock.now())
+        title, warnings = f"import {key.identity} into {name}", tuple(_warnings(key, expires))
+        return drafts.plan(title, None, steps, (can_be_wrapped(key),), subject=subject, warnings=warnings)
+
+    def _public(self, token: Token, key: Key) -> bytes:
+        """An RSA private key shows its public key; for EC it is the only public key with the same id and label."""
+        halves = [each for each in _same_name(token, key) if each.identity.object_class is ObjectClass.PUBLIC]
+        shows = {"RSA": [key], "EC": halves}.get(key.key_type, [])
+        return self.tokens().formats.public(shows[0], token.objects.values(shows[0]), "der") if len(shows) == 1 else b""
+
+    def _import(self, step: Step, found: Found) -> Wait[Found]:
+        key_id, inputs = key_id_of(step, found), step.inputs
+        parameters = self.keys.import_parameters(key_id, inputs["algorithm"])
+        yield f"wrapping the key on {inputs['on']}"
+        with self.tokens().door.opened([self.place(inputs["on"], inputs["realm"] or None)], _SECONDS) as (at, token):
+            wrapped = self._wrapped(at, token, _unchanged(token, key_of_inputs(inputs)), parameters, inputs["hash"])
+        expires = datetime.fromisoformat(inputs["expires"]) if inputs["expires"] else None
+        self.keys.import_material(key_id, parameters.token, wrapped, expires)
+        self.journal.append(IMPORT_RECORD, {**key_inputs(key_of_inputs(inputs)), KEY_ID: key_id.rpartition("/")[2]})
+        return {"expires": instant(expires) if expires else "never"}
+
+    def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:
+        """The wrapped key; the temporary keys on the token are deleted, also after an interrupted run."""
+        transport, oaep = self.tokens().move.transport, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
+        transport.delete_leftovers(at, token)
+        name = transport.begin(at, token)
+        try:
+            numbers = {"modulus": kms.modulus, "public_exponent": kms.exponent}
+            public = token.objects.create({**_WRAPS_ONLY, **numbers, "label": name.label, "id": name.key_id})
+            if key.identity.object_class is ObjectClass.SECRET:
+                return token.uses.wrap(public, key, oaep).data
+            between, padded = transport.create_aes_key(token, name), aes_key_wrap(token.objects.describe())
+            return token.uses.wrap(public, between, oaep).data + token.uses.wrap(between, key, padded).data
+        finally:
+            transport.end(at, token, name)
+
+    def _check(self, step: Step, found: Found) -> Wait[Found]:
+        yield from ()
+        key_id = key_id_of(step, found)
+        if self.keys.public_key(key_id).hex() != step.inputs["public"]:
+            why = "its public key is not the one that the token has under the same label and id"
+            raise OperationFailed(f"KMS key {key_id}", why, f"hsmctl kms key disable {key_id}; hsmctl key lint")
+        return {"public_key": "the same in KMS and on the token"}
+
+
+def _import_steps(source: ImportSource, expires: datetime | None, target: Mapping[str, str]) -> tuple[Step, ...]:
+    at = source.replica
+    how = {"algorithm": source.algorithm, "hash": source.hash, "expires": expires.isoformat() if expires else ""}
+    wrap = Step(
+        action=Action.IMPORT_KMS_KEY,
+        says=f"wrap {source.key.identity} on {at.name} ({source.algorithm}) and import it",
+        inputs={**target, **key_inputs(source.key), **how, "on": at.name, "realm": at.realm or ""},
+        permissions=("kms:GetParametersForImport", "kms:ImportKeyMaterial"),
+    )
+    check = Step(
+        action=Action.CHECK_KMS_KEY,
+        says="check that KMS has the same public key",
+        effect=Effect.WAIT,
+        inputs={**target, "public": source.public.hex()},
+        permissions=("kms:GetPublicKey",),
+    )
+    return wrap, wait_step(KmsKeyState.ENABLED, target), *((check,) if source.public else ())
+
+
+def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:
+    if expires:
+        yield f"KMS deletes its copy on {instant(expires)}; before that, import it again with --into"
+    yield f"keep {key.identity}: KMS cannot restore imported key material"
+    if key_spec(key) == SYMMETRIC:
+        yield "KMS has its own ciphertext format: KMS and the HSM cannot decrypt each other's data"
+
+
+def _same_name(token: Token, key: Key) -> list[Key]:
+    found = token.objects.find({"label": key.identity.label, "id": key.identity.key_id})
+    return [each for each in found if each.identity[1:] == key.identity[1:]]
+
+
+def _unchanged(token: Token, shown: Key) -> Key:
+    """The key as the token lists it; raises Conflict if it is not the one that the plan showed."""
+    for key in _same_name(token, shown):
+        if (key.identity, key.material) == (shown.identity, shown.material):
+            return key
+    raise Conflict(str(shown.identity), "the token no longer has the key that was shown", "hsmctl key list")

@@ -1,0 +1,1 @@
+"""Values and decisions about KMS key stores and keys."""

@@ -1,0 +1,79 @@
+"""Which keys of a token KMS can import, and as what (KMS API reference: CreateKey, ImportKeyMaterial)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.text_format import instant
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.kms.rules.key import ENCRYPTION, SYMMETRIC
+from hsmctl.token.rules.key import Key
+
+LONGEST_LIFE = timedelta(days=365)
+USAGES: Mapping[str, tuple[str, str]] = {
+    "encrypt": (ENCRYPTION, "decrypt"),
+    "sign": ("SIGN_VERIFY", "sign"),
+    "mac": ("GENERATE_VERIFY_MAC", "sign"),
+    "derive": ("KEY_AGREEMENT", "derive"),
+}
+"""The KeyUsage of each purpose, and the attribute that permits it on the token."""
+_SPECS: Mapping[str, tuple[str, tuple[str, ...]]] = {
+    "AES-256": (SYMMETRIC, ("encrypt",)),
+    **{f"GENERIC-{bits}": (f"HMAC_{bits}", ("mac",)) for bits in (224, 256, 384, 512)},
+    **{f"RSA-{bits}": (f"RSA_{bits}", ("sign", "encrypt")) for bits in (2048, 3072, 4096)},
+    **{f"EC P-{bits}": (f"ECC_NIST_P{bits}", ("sign", "derive")) for bits in (256, 384, 521)},
+    "EC secp256k1": ("ECC_SECG_P256K1", ("sign",)),
+}
+"""The KeySpec and the possible purposes, by the algorithm of a token's key."""
+
+
+def key_spec(key: Key) -> str:
+    """The KeySpec of a token's key in KMS.
+
+    Raises:
+        Conflict: there is none.
+    """
+    if key.algorithm not in _SPECS:
+        hint = f"choose a key of one of these types: {', '.join(_SPECS)}"
+        raise Conflict(f"cannot import {key.identity} into KMS", f"its type is {key.algorithm}", hint)
+    return _SPECS[key.algorithm][0]
+
+
+def key_usage(key: Key, purpose: str | None) -> str:
+    """The KeyUsage for a purpose; without one, for the only purpose that the key has on its token.
+
+    Raises:
+        UsageError: such a key cannot have this purpose, or the purpose is not clear.
+    """
+    possible = _SPECS[key.algorithm][1]
+    permitted = [each for each in possible if USAGES[each][1] in key.attributes] or possible
+    chosen = [purpose] if purpose else permitted
+    if len(chosen) > 1 or chosen[0] not in possible:
+        why = f"in KMS, {key.algorithm} keys have exactly one: {' or '.join(possible)}"
+        raise UsageError(f"purpose of {key.identity}", why, f"--for {possible[0]}")
+    return USAGES[chosen[0]][0]
+
+
+def check_expiry(expires: datetime | None, now: datetime) -> None:
+    """Raise UsageError unless KMS accepts this end of the material's life."""
+    if expires is not None and not now < expires <= now + LONGEST_LIFE:
+        why = f"it must be within the next {LONGEST_LIFE.days} days"
+        raise UsageError(f"expiry {instant(expires)}", why, "--expires 365d, or --expires never")
+
+
+def can_be_wrapped(key: Key) -> Precondition:
+    """Whether the token can wrap the key with the public key of KMS."""
+    why = ""
+    if "extractable" not in key.attributes:
+        why = "it is not extractable"
+    elif "wrap_with_trusted" in key.attributes:
+        why = "only a trusted key may wrap it, and the key of KMS is not trusted"
+    return Precondition(
+        what=f"{key.identity} can be wrapped",
+        problem=f"{key.identity} cannot be wrapped",
+        holds=not why,
+        why=why,
+        way_out="this cannot be changed; create a key for KMS: hsmctl key generate AES --label NAME --extractable",
+    )

@@ -1,0 +1,112 @@
+"""KMS keys beside their backing keys, the AES keys in the cluster whose label is the ARN of a KMS key."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import datetime
+from enum import StrEnum
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import instant
+from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState
+
+
+class Backing(StrEnum):
+    """What the cluster reports about the backing key; scripts read these words."""
+
+    PRESENT = "present"
+    MISSING = "missing"
+    ORPHAN = "orphan"
+    """The cluster has it, and KMS says that its KMS key does not exist."""
+    ELSEWHERE = "elsewhere"
+    """Its KMS key is not one of this key store."""
+    UNKNOWN = "unknown"
+    NOT_COMPARED = "not compared"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KmsKeyEntry:
+    """A KMS key, its backing key, or both."""
+
+    arn: str
+    key: KmsKey | None = None
+    store: str | None = None
+    """The name of the key store; null for an imported key."""
+    backing: Backing | None = None
+    reference: str | None = None
+    """The key-reference of the backing key."""
+    problem: str | None = None
+    fix: str | None = None
+
+    @property
+    def key_id(self) -> str:
+        """The id of the KMS key."""
+        return self.arn.rpartition("/")[2]
+
+    @property
+    def name(self) -> str:
+        """The first alias of the KMS key, else its id."""
+        return self.key.name if self.key else self.key_id
+
+    @property
+    def state(self) -> str:
+        """The state of the KMS key."""
+        return self.key.state if self.key else "deleted" if self.backing is Backing.ORPHAN else "not listed"
+
+    @property
+    def mark(self) -> Mark:
+        """Its mark in lists."""
+        if self.problem:
+            return Mark.BAD if self.backing is Backing.MISSING else Mark.ATTENTION
+        if self.backing is Backing.UNKNOWN:
+            return Mark.UNREADABLE
+        return Mark.REPORTED if self.key and self.key.state == KmsKeyState.ENABLED else Mark.UNPROVEN
+
+    @property
+    def ends(self) -> str:
+        """The day on which KMS deletes the key or its material."""
+        day = self.key and (self.key.deletion or self.key.expires)
+        return f"{day:%Y-%m-%d}" if day else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KmsKeyList:
+    """KMS keys and backing keys."""
+
+    entries: tuple[KmsKeyEntry, ...]
+    unknown: tuple[str, ...]
+    """What could not be read; keys can then be missing from the list."""
+
+
+def imported_entry(key: KmsKey, now: datetime) -> KmsKeyEntry:
+    """The entry of a key with imported material."""
+    entry, fix = KmsKeyEntry(arn=key.arn, key=key), f"hsmctl kms key import --from KEY --into {key.name} --expires WHEN"
+    if key.state == KmsKeyState.PENDING_IMPORT:
+        return replace(entry, problem="it has no key material: never imported, expired or deleted", fix=fix)
+    if key.expires and not key.deletion and key.expires - now < EXPIRY_WARNING:
+        return replace(entry, problem=f"its key material expires on {instant(key.expires)}", fix=fix)
+    return entry
+
+
+def compared(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) -> KmsKeyEntry:
+    """The entry with its backing key. `references` are by label; `whole` says that they are all of the cluster."""
+    if entry.arn in references:
+        return replace(entry, backing=Backing.PRESENT, reference=references[entry.arn])
+    if not whole:
+        return replace(entry, backing=Backing.UNKNOWN)
+    return replace(
+        entry,
+        backing=Backing.MISSING,
+        problem="the cluster has no key with its ARN as label; without it, its data cannot be decrypted",
+        fix="restore a backup that has it to a new cluster, then hsmctl kms store repair --to-cluster ID",
+    )
+
+
+def unmatched_entry(arn: str, reference: str, store: str, backing: Backing) -> KmsKeyEntry:
+    """The entry of a backing key that belongs to no listed key of the key store."""
+    entry = KmsKeyEntry(arn=arn, store=store, backing=backing, reference=reference)
+    if backing is not Backing.ORPHAN:
+        return entry
+    problem = f"the KMS key is deleted, but the cluster still has its backing key {reference}"
+    return replace(entry, problem=problem, fix="see 'Orphans' in: hsmctl help kms")

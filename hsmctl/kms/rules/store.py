@@ -1,0 +1,95 @@
+"""The states of key stores, and what to do in each."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from enum import StrEnum
+
+from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
+from hsmctl.aws.metric_values import KeyStore
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.change.rules.plan import Precondition
+
+CONNECTED, CONNECTING, FAILED = "connected", "connecting", "failed"
+DISCONNECTED, DISCONNECTING = "disconnected", "disconnecting"
+STATE_CHECK = "key-store-state"
+NEEDS_PASSWORD = ("INVALID_CREDENTIALS", "USER_LOCKED_OUT", "USER_NOT_FOUND")
+NEEDS_CLUSTER = ("CLUSTER_NOT_FOUND", "SUBNET_NOT_FOUND")
+"""The ConnectionErrorCodes that only a new password, and only another cluster, can repair."""
+_MARKS = {CONNECTED: Mark.REPORTED, FAILED: Mark.BAD, DISCONNECTED: Mark.ATTENTION}
+
+
+class KmsPassword(StrEnum):
+    """How KMS gets the password of kmsuser."""
+
+    NEW = "new"
+    """An admin sets a random one, which only KMS gets."""
+    ASK = "ask"
+    """The operator types the current one."""
+
+
+def store_mark(state: str) -> Mark:
+    """The mark of a connection state."""
+    return _MARKS.get(state, Mark.PENDING)
+
+
+def cause(code: str) -> str:
+    """A ConnectionErrorCode with its meaning."""
+    return f"{code}: {KEY_STORE_ERRORS[code].means}" if code in KEY_STORE_ERRORS else code
+
+
+def store_command(verb: str, store: KeyStore) -> str:
+    """A command for this key store."""
+    return f"hsmctl kms store {verb} {shell_word(store.name)}"
+
+
+def next_command(store: KeyStore) -> str:
+    """The command that brings the key store into use; empty if there is nothing to do."""
+    verb = {FAILED: "repair", DISCONNECTED: "connect"}.get(store.state)
+    return store_command(verb, store) if verb else ""
+
+
+def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:
+    """Whether the key store has one of these states; it is checked again before its step."""
+    return Precondition(
+        key=STATE_CHECK,
+        what=f"key store {store.name} is {' or '.join(states)}",
+        problem=f"key store {store.name} is {store.state}",
+        holds=store.state in states,
+        why=cause(store.error),
+        way_out=fix or next_command(store) or store_command("show", store),
+        inputs={"store_id": store.store_id, "states": " ".join(states)},
+    )
+
+
+def choose_store(stores: Sequence[KeyStore], name: str | None) -> KeyStore:
+    """The key store with this id or name, or of the cluster with this id; without a name the only one.
+
+    Raises:
+        Conflict: there is none, or there are several.
+    """
+    found = [store for store in stores if name == store.store_id] or [
+        store for store in stores if name in (None, store.name, store.cluster_id)
+    ]
+    if len(found) == 1:
+        return found[0]
+    if found:
+        raise Conflict(counted(len(found), "key store"), ", ".join(each.name for each in found), "give the name of one")
+    why = f"this region has {', '.join(store.name for store in stores) or 'none'}"
+    raise Conflict(f"no key store {name or ''}".strip(), why, f"hsmctl kms store {'list' if stores else 'create NAME'}")
+
+
+def check_store_name(name: str) -> None:
+    """Raise UsageError unless this can be the name of a key store."""
+    if not (name.strip() and name.isprintable() and len(name) <= 256):
+        raise UsageError("invalid name of a key store", "it has 1 to 256 printable characters", "choose another name")
+
+
+def check_kms_password(password: str) -> None:
+    """Raise UsageError unless both KMS and CloudHSM accept this password."""
+    if not re.fullmatch(r"[A-Za-z0-9]{8,32}", password):
+        why = "KMS needs 8 to 32 letters and digits"
+        raise UsageError("password of kmsuser", why, "try again, or let hsmctl set one: leave out --ask-password")

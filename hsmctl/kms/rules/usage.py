@@ -1,0 +1,98 @@
+"""Who used a KMS key, from CloudTrail's events and from KMS's own record of the last use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.text_format import instant
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.kms.rules.key import KmsKey
+from hsmctl.status.rules.timeline import CloudTrailEvent
+
+UNUSED = timedelta(days=30)
+"""How long a key must be unused before it is deleted; a month includes monthly jobs."""
+_USES = ("Encrypt", "Decrypt", "ReEncrypt", "GenerateDataKey", "GenerateMac", "Sign", "Verify", "DeriveSharedSecret")
+"""How the names of cryptographic operations begin."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LastUse:
+    """The last successful cryptographic operation with a key, as KMS recorded it."""
+
+    at: datetime | None
+    """Null if there was none since `recorded_since`."""
+    operation: str | None
+    recorded_since: datetime
+
+    def __str__(self) -> str:
+        return f"{self.operation} on {instant(self.at)}" if self.at else f"none since {instant(self.recorded_since)}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyCaller:
+    """The calls of one operation by one caller."""
+
+    who: str
+    through: str | None
+    """The AWS service that made the calls for the caller."""
+    operation: str
+    calls: int
+    refused: int
+    last: datetime
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KmsKeyUsage:
+    """The use of a KMS key."""
+
+    key: KmsKey
+    last_use: LastUse | None
+    """Null if it could not be read."""
+    since: datetime | None
+    """The beginning of the CloudTrail events that were read; null if there was no access to them."""
+    callers: tuple[KeyCaller, ...]
+    unknown: tuple[str, ...]
+    """What could not be read."""
+
+
+def callers(arn: str, events: Iterable[CloudTrailEvent]) -> tuple[KeyCaller, ...]:
+    """The callers of cryptographic operations with a key, latest first."""
+    groups: dict[tuple[str, str, str], list[CloudTrailEvent]] = {}
+    for event in sorted(events, key=lambda each: each.at, reverse=True):
+        if arn in event.mentions and event.name.startswith(_USES):
+            groups.setdefault((event.who, event.invoked_by, event.name), []).append(event)
+    return tuple(
+        KeyCaller(
+            who=who,
+            through=through or None,
+            operation=name,
+            calls=len(group),
+            refused=sum(bool(event.error) for event in group),
+            last=group[0].at,
+        )
+        for (who, through, name), group in groups.items()
+    )
+
+
+def unused(key: KmsKey, use: Outcome[LastUse], now: datetime) -> Precondition:
+    """Whether the key has not been used for a month."""
+    if isinstance(use, Failed):
+        why, unknown, recent = str(use.error), True, False
+    else:
+        recent = use.value.at is not None and now - use.value.at < UNUSED
+        why, unknown = (
+            f"last use: {use.value}",
+            not recent and use.value.recorded_since > max(key.created, now - UNUSED),
+        )
+    return Precondition(
+        what=f"{key.name} has not been used for {UNUSED.days} days",
+        problem=f"{key.name} was used in the last {UNUSED.days} days",
+        holds=not (unknown or recent),
+        unknown=unknown,
+        why=why,
+        way_out=f"hsmctl kms key usage {key.name}; then wait, or add --allow-recent-use REASON",
+        waiver="--allow-recent-use",
+    )

@@ -1,0 +1,116 @@
+"""Finds key stores, and checks clusters against the requirements of KMS. Nothing is changed and nobody logs in."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.ports import ControlPlane, KeyStores
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.evidence import Grade
+from hsmctl.base.fanout import each
+from hsmctl.base.ports import Clock
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.ports import ClusterPlacement
+from hsmctl.cluster.rules.safety_checks import newest_ready
+from hsmctl.host.cli_hosts import ConsoleService
+from hsmctl.host.rules.user import KMS_USER
+from hsmctl.kms.ports import StoreNetwork
+from hsmctl.kms.rules import preflight
+from hsmctl.kms.rules.preflight import KmsUserFacts, StoreFacts
+from hsmctl.kms.rules.store import choose_store, store_command
+
+_SECONDS = 45.0
+"""Time limit for the facts of one cluster."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoreChecks:
+    """Reads key stores and the facts of their clusters."""
+
+    clock: Clock
+    plane: ControlPlane
+    stores: KeyStores
+    placement: ClusterPlacement
+    network: StoreNetwork
+    console: ConsoleService
+    customer_ca: Path | None
+
+    def find(self, name: str | None, cluster_id: str | None = None) -> KeyStore:
+        """The key store with this name or id, of this cluster, or the only one; raises Conflict otherwise."""
+        store = choose_store(self.stores.all(), cluster_id if name is None else name)
+        if cluster_id not in (None, store.cluster_id):
+            why = f"it uses {store.cluster_id}, not {cluster_id}"
+            raise Conflict(f"key store {store.name}", why, "leave out --cluster; repair moves it with --to-cluster")
+        return store
+
+    def cluster(self, store: KeyStore) -> Cluster | None:
+        """The cluster of a key store; None if it was deleted."""
+        found = self.plane.clusters([store.cluster_id])
+        return next((cluster for cluster in found if cluster.state is not ClusterState.DELETED), None)
+
+    def facts(self, cluster: Cluster, host: str | None) -> StoreFacts:
+        """Ask EC2 and a client host at the same time; a source that fails does not hide the others."""
+        sources: dict[str, Callable[[], Any]] = {
+            "subnets": lambda: self.placement.subnets(list(cluster.subnets.values())),
+            "public_subnets": lambda: self.network.public_subnets(cluster),
+            "group": lambda: self.network.group(cluster),
+            "users": lambda: self._users(cluster, host),
+        }
+        end = self.clock.monotonic() + _SECONDS
+        found = each(list(sources), lambda name: sources[name](), clock=self.clock, deadline=end)
+        return StoreFacts(cluster=cluster, **dict(found))
+
+    def of_store(self, store: KeyStore, host: str | None, *, zones: int = 2) -> tuple[Precondition, ...]:
+        """The requirements on the cluster of an existing key store."""
+        cluster = self.cluster(store)
+        if cluster is None:
+            return (self.needs_other_cluster(store, "it was deleted"),)
+        facts = self.facts(cluster, host)
+        login = preflight.user_can_log_in(facts, store_command("repair", store))
+        return (*preflight.cluster_requirements(facts, zones), preflight.user_suits(facts), login)
+
+    def preflight(self, cluster: Cluster, host: str | None, ca: str) -> tuple[Precondition, ...]:
+        """All requirements for a new key store."""
+        facts = self.facts(cluster, host)
+        return (*self.of_new_store(facts), *preflight.cluster_requirements(facts, 2), self.trust_anchor(cluster, ca)[1])
+
+    def of_new_store(self, facts: StoreFacts) -> tuple[Precondition, ...]:
+        """What account and kmsuser must allow for a new key store."""
+        account = preflight.account_requirements(facts.cluster, self.stores.all(), self.plane.clusters())
+        return (*account, preflight.user_suits(facts))
+
+    def trust_anchor(self, cluster: Cluster, path: str) -> tuple[str, Precondition]:
+        """The certificates in this file or in the context's, and whether KMS accepts them as the cluster's CA."""
+        from hsmctl.kms.io.trust_anchor import read_trust_anchor
+
+        fits = Precondition(what="the trust anchor issued the cluster's certificate", holds=True, grade=Grade.PROVED)
+        try:
+            return read_trust_anchor(Path(path) if path else self.customer_ca, cluster), fits
+        except (Conflict, UsageError) as error:
+            return "", replace(fits, holds=False, why=str(error), way_out=error.hint)
+
+    def needs_other_cluster(self, store: KeyStore, why: str) -> Precondition:
+        """The unmet requirement of a usable cluster, with the commands that restore its newest backup."""
+        backup = newest_ready(self.plane.backups(store.cluster_id), store.cluster_id)
+        restore = f"hsmctl cluster create --from-backup {backup.backup_id if backup else 'ID'} --subnet ID --subnet ID"
+        return Precondition(
+            what=f"KMS can use {store.cluster_id}",
+            problem=f"KMS cannot use {store.cluster_id}",
+            holds=False,
+            why=why if backup else f"{why}; this region has no READY backup of it",
+            way_out=f"{restore}; hsmctl hsm add NEW --count 2; {store_command('repair', store)} --to-cluster NEW",
+        )
+
+    def _users(self, cluster: Cluster, host: str | None) -> KmsUserFacts:
+        with self.console.open(cluster.cluster_id, host) as console:
+            configured = console.configuration().of(cluster.cluster_id)
+            return KmsUserFacts(
+                user=next((user for user in console.users() if user.name == KMS_USER), None),
+                connected=len(console.hsms()),
+                may_enforce_mtls=bool(configured and configured.client_certificate and console.anchors()),
+            )

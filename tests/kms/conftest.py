@@ -1,0 +1,7 @@
+import pytest
+from kms_world import KmsWorld
+
+
+@pytest.fixture
+def world(tmp_path):
+    return KmsWorld(tmp_path)
