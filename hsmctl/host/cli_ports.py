@@ -121,6 +121,10 @@ class KeySession(Protocol):
         """
         ...
 
+    def reference_pem(self, reference: str) -> str:
+        """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
+        ...
+
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
         ...

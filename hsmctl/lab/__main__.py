@@ -58,7 +58,7 @@ def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
         case "fault":
             _answer(_fault(lab, arguments))
         case "clone-for":
-            _answer(command.clone_for(lab, arguments.name, arguments.out))
+            _answer(command.clone_for(lab, arguments.name, arguments.out, json.load(sys.stdin)))
         case "serve":
             _serve(lab, _options(arguments))
 

@@ -157,13 +157,13 @@ def clear(lab: LabFolder, fault_id: str | None) -> Mapping[str, Any]:
     return _supervisor(lab).call("clear", fault_id=fault_id)
 
 
-def clone_for(lab: LabFolder, name: str, out: str | None) -> Mapping[str, Any]:
-    """Copy the lab's keys for another program; returns the variables it needs.
+def clone_for(lab: LabFolder, name: str, out: str | None, user: Mapping[str, str]) -> Mapping[str, Any]:
+    """Copy the lab's keys for another program; returns the variables it needs. `user` has owner, cluster_id and pin.
 
     Raises:
         HsmctlError: the lab is not running, or the copy failed.
     """
-    return _supervisor(lab).call("clone_for", name=name, out=out)
+    return _supervisor(lab).call("clone_for", name=name, out=out, user=user)
 
 
 def stop(lab: LabFolder) -> None:

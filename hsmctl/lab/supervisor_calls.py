@@ -19,6 +19,7 @@ from hsmctl.lab.faults.injection import FaultInjector
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
+from hsmctl.lab.hsm.program_clone import CloneOrder
 from hsmctl.lab.hsm.seed_keys import write_seed_keys
 
 SETTLE_SECONDS = 60.0
@@ -116,8 +117,8 @@ class SupervisorCalls:
         return {"cleared": [fault.described() for fault in self._injector.clear(wanted["fault_id"])]}
 
     def _clone_for(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        pin = f"{CRYPTO_USER}:{self._password(CRYPTO_USER)}"
-        return self._fleet.cloner.clone_for(wanted["name"], wanted["out"], CRYPTO_USER, pin).described()
+        order = CloneOrder(name=wanted["name"], out=wanted["out"], **wanted["user"])
+        return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{self._password(CRYPTO_USER)}").described()
 
     def _password(self, user: str) -> str:
         """The password of a user in this lab, created when it is first needed."""

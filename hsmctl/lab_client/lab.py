@@ -18,7 +18,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.scale import emptiest_zones
-from hsmctl.lab_client.ports import LabClone, LabControl, LabFaults, LabOptions, LabStatus
+from hsmctl.lab_client.ports import CloneUser, LabClone, LabControl, LabFaults, LabOptions, LabStatus
 from hsmctl.lab_client.scenario import ScenarioService
 from hsmctl.lab_client.tools import LabServices
 
@@ -83,13 +83,13 @@ class LabService:
         """The lab's log, line by line."""
         return self.control.logs()
 
-    def clone_for(self, name: str, folder: str | None) -> LabClone:
+    def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
         """A copy of the lab's keys for another program.
 
         Raises:
             Conflict: the lab is not running, or the folder is not empty.
         """
-        return self.control.clone_for(name, folder)
+        return self.control.clone_for(name, folder, user)
 
     def scenarios(self) -> ScenarioService:
         """The service that runs scenarios on this lab.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx")
@@ -82,6 +82,17 @@ class LabStatus:
     """The active faults, oldest first."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CloneUser:
+    """The service that uses a copy of the lab's keys."""
+
+    owner: str = ""
+    """Its account on this machine; empty for that of the lab."""
+    cluster_id: str = ""
+    pin: str = field(default="", repr=False)
+    """`user:password` of its crypto user; empty for the lab's own."""
+
+
 class LabControl(Protocol):
     """Controls the lab, which is a separate program with its own commands."""
 
@@ -121,7 +132,7 @@ class LabControl(Protocol):
         """The lab's log, line by line."""
         ...
 
-    def clone_for(self, name: str, folder: str | None) -> LabClone:
+    def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
         """A copy of the lab's keys for another program, kept up to date by replication; made once for each name.
 
         Raises:

@@ -11,7 +11,7 @@ from sample_cluster import ENDPOINT, REGION, ZONES
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm
 from hsmctl.base.errors import Conflict
-from hsmctl.lab_client.ports import LabClone, LabNode, LabOptions, LabStatus
+from hsmctl.lab_client.ports import CloneUser, LabClone, LabNode, LabOptions, LabStatus
 
 
 class FakeLab:
@@ -71,7 +71,7 @@ class FakeLab:
     def logs(self) -> Iterator[str]:
         yield from ("supervisor ready", "hsm-aaaaaaaaaaa ready")
 
-    def clone_for(self, name: str, folder: str | None) -> LabClone:
+    def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
         if not self.running:
             raise Conflict("the lab is down", "its HSMs have to run for this", "hsmctl lab up")
         place = folder or f"/tmp/lab/clones/{name}"

@@ -136,6 +136,12 @@ class CliSession:
                 return tuple(map(read.reported_key, pages.entries.values())), pages.total
             token = found
 
+    def reference_pem(self, reference: str) -> str:
+        """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
+        path = self._files.fresh()
+        self._conversation.ask(f"key generate-file --encoding reference-pem --path {path} {_key(reference)}")
+        return self._files.read(path)
+
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM."""
         words = f"key set-attribute {_key(reference)} --name {_word(name)} --value {_word(value)}"

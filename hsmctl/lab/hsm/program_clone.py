@@ -7,14 +7,16 @@ like another HSM, but not back: objects that a program creates in its copy stay 
 from __future__ import annotations
 
 import json
+import os
+import pwd
 import re
 import shutil
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.lab.folder import LabFolder, NodeFolder, write_private
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.contents import Contents
@@ -24,6 +26,19 @@ from hsmctl.lab.hsm.replication import Replicator
 from hsmctl.lab.hsm.softhsm import module_path
 
 _PREFIX = "clone:"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CloneOrder:
+    """A key copy that is asked for."""
+
+    name: str
+    out: str | None
+    owner: str
+    """The account of the program, if it has its own."""
+    cluster_id: str
+    pin: str = field(repr=False)
+    """`user:password`, if the program has its own; a copy with another PIN is then made anew."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +60,20 @@ class ProgramClone:
     def folder(self) -> NodeFolder:
         """Its folder, with the same layout as that of an HSM."""
         return NodeFolder(Path(self.path))
+
+    def serves(self, order: CloneOrder) -> bool:
+        """Whether it has the cluster and the PIN that are asked for."""
+        pin = self.folder.pin
+        return order.cluster_id in ("", self.cluster_id) and pin.exists() and pin.read_text() == order.pin
+
+    def remove(self) -> None:
+        """Delete the lab's files in its folder, and the folder if it is empty then."""
+        folder = self.folder
+        shutil.rmtree(folder.tokens, ignore_errors=True)
+        for path in (folder.configuration, folder.pin):
+            path.unlink(missing_ok=True)
+        if folder.path.exists() and not any(folder.path.iterdir()):
+            folder.path.rmdir()
 
     def described(self) -> Mapping[str, object]:
         """The folder, and the variables that a program needs."""
@@ -98,6 +127,9 @@ class ProgramClones:
         path = Path(out) if out else self._default / name
         if path.exists() and any(path.iterdir()):
             raise Conflict(f"{path} is not empty", "the keys need an empty folder", "choose another one with --out")
+        for parent in [each for each in reversed(path.parents) if out and not each.exists()]:
+            parent.mkdir()
+            parent.chmod(0o755)  # the program's user must pass through
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         return NodeFolder(path)
 
@@ -107,13 +139,9 @@ class ProgramClones:
         write_private(self._path, json.dumps([asdict(each) for each in self._clones.values()], indent=1).encode())
 
     def remove_all(self) -> None:
-        """Delete the lab's files in the folders of all copies, and the folders that are empty then."""
-        for folder in (clone.folder for clone in self._clones.values() if clone.folder.path.exists()):
-            shutil.rmtree(folder.tokens, ignore_errors=True)
-            for path in (folder.configuration, folder.pin):
-                path.unlink(missing_ok=True)
-            if not any(folder.path.iterdir()):
-                folder.path.rmdir()
+        """Delete all copies."""
+        for clone in self._clones.values():
+            clone.remove()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,20 +154,33 @@ class Cloner:
     hsms: Callable[[], Sequence[ManagedHsm]]
     """All HSMs of the lab."""
 
-    def clone_for(self, name: str, out: str | None, user: str, pin: str) -> ProgramClone:
-        """A copy of a user's keys; created if no copy has this name.
+    def clone_for(self, order: CloneOrder, lab_pin: str) -> ProgramClone:
+        """A copy of a crypto user's keys, with all that were reported before; created if no copy has this name.
 
         Raises:
-            UsageError: the name is not valid.
+            UsageError: the name or the owner is not valid.
+            Denied: the lab does not run as root, and the owner is another user.
             Conflict: no HSM has this user, or the folder is not empty.
         """
-        if known := self.clones.get(name):
-            return known
-        return self.replicator.in_order(partial(self._make, name, out, user, pin)).result()
+        owner = _account(order) if order.owner else None
+        return self.replicator.in_order(partial(self._provide, order, order.pin or lab_pin, owner)).result()
 
-    def _make(self, name: str, out: str | None, user: str, pin: str) -> ProgramClone:
-        origin = self._owner_of(user)
-        folder = self.clones.create_folder(name, out)
+    def _provide(self, order: CloneOrder, pin: str, owner: pwd.struct_passwd | None) -> ProgramClone:
+        clone = self.clones.get(order.name)
+        if clone and order.pin and clone.path != order.out:
+            raise Conflict(f"the lab has a copy {order.name}", f"it is in {clone.path}", "choose another name")
+        if clone and order.pin and not clone.serves(order):
+            clone.remove()
+        clone = self.clones.get(order.name) or self._make(order, pin)
+        if owner:
+            for path in (clone.folder.path, *clone.folder.path.rglob("*")):
+                os.chown(path, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
+        return clone
+
+    def _make(self, order: CloneOrder, pin: str) -> ProgramClone:
+        name, user = order.name, pin.partition(":")[0].lower()
+        origin = self._hsm_with(user, order.cluster_id)
+        folder = self.clones.create_folder(name, order.out)
         snapshot = NodeFolder(folder.path / "snapshot")
         self.contents.copy(origin.place.hsm_id, snapshot)
         token_key = NodeRecord.read(origin.folder).token_key
@@ -150,9 +191,22 @@ class Cloner:
         self.replicator.copy_pending(origin.place.hsm_id, clone.replica)
         return clone
 
-    def _owner_of(self, user: str) -> ManagedHsm:
-        """The first HSM that has a token of the user."""
-        for hsm in self.hsms():
+    def _hsm_with(self, user: str, cluster_id: str) -> ManagedHsm:
+        """The first HSM that has a token of the user, in this cluster or in any."""
+        for hsm in (each for each in self.hsms() if cluster_id in ("", each.place.cluster_id)):
             if hsm.folder.tokens.exists() and user in NodeRecord.read(hsm.folder).tokens:
                 return hsm
         raise Conflict("no keys to copy", f"no HSM has a user {user}", "hsmctl lab up")
+
+
+def _account(order: CloneOrder) -> pwd.struct_passwd:
+    """The account that gets the copy."""
+    try:
+        account = pwd.getpwnam(order.owner)
+    except KeyError:
+        raise UsageError(f"no user {order.owner}", "this machine has no such account", "getent passwd") from None
+    if os.geteuid() not in (0, account.pw_uid):
+        raise Denied(f"cannot give files to {order.owner}", "only root can", "run the lab as root")
+    if not order.out:
+        raise UsageError("--owner", "other users cannot enter the lab's folder", "add --out FOLDER")
+    return account

@@ -18,7 +18,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.commands import fault, scenario
 from hsmctl.lab_client.commands.up import Spread, sizes, spread, up
-from hsmctl.lab_client.ports import LabClientHost, LabClone, LabNode, LabStatus
+from hsmctl.lab_client.ports import CloneUser, LabClientHost, LabClone, LabNode, LabStatus
 
 _UNSET = ("AWS_PROFILE", "AWS_SESSION_TOKEN", "AWS_CA_BUNDLE")
 """Variables that would make an AWS client use another endpoint or other credentials."""
@@ -89,12 +89,13 @@ def logs(session: Session) -> int:
 @verb("clone-for", 'eval "$(hsmctl lab clone-for nginx)"', "hsmctl lab clone-for nginx --out /srv/hsm -o json")
 @click.argument("name")
 @click.option("--out", metavar="FOLDER", help="Folder for the copy. Default: in the lab's folder.")
-def clone_for(session: Session, name: str, out: str | None) -> int:
+@click.option("--owner", metavar="USER", default="", help="Account that runs the program; needs --out and root.")
+def clone_for(session: Session, name: str, out: str | None, owner: str) -> int:
     """Copy the lab's keys for another program, such as nginx, and print the variables it needs.
 
     A name that already has a copy keeps it.
     """
-    return session.show_local(CLONE, session.unbound.lab.clone_for(name, out), ContextKind.LAB)
+    return session.show_local(CLONE, session.unbound.lab.clone_for(name, out, CloneUser(owner=owner)), ContextKind.LAB)
 
 
 noun = Noun(

@@ -15,7 +15,16 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.errors import ExitCode, HsmctlError, described
-from hsmctl.lab_client.ports import LabClientHost, LabClone, LabFault, LabFaultKind, LabNode, LabOptions, LabStatus
+from hsmctl.lab_client.ports import (
+    CloneUser,
+    LabClientHost,
+    LabClone,
+    LabFault,
+    LabFaultKind,
+    LabNode,
+    LabOptions,
+    LabStatus,
+)
 
 _PROGRAM = (sys.executable, "-P", "-m", "hsmctl.lab")
 
@@ -63,10 +72,10 @@ class LabProgram:
             for line in program.stdout or ():
                 yield line.rstrip("\n")
 
-    def clone_for(self, name: str, folder: str | None) -> LabClone:
+    def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
         """A copy of the lab's keys for another program."""
         where = [] if folder is None else ["--out", str(Path(folder).absolute())]
-        return LabClone(**self._run("clone-for", name, *where))
+        return LabClone(**self._run("clone-for", name, *where, stdin=json.dumps(asdict(user or CloneUser()))))
 
     def kinds(self) -> tuple[LabFaultKind, ...]:
         """Every kind of fault."""
@@ -95,14 +104,14 @@ class LabProgram:
         )
         return {path.name.removesuffix(".toml"): path.read_text() for path in scripts}
 
-    def _run(self, name: str, *words: str) -> Mapping[str, Any]:
+    def _run(self, name: str, *words: str, stdin: str | None = None) -> Mapping[str, Any]:
         """Run one command of the lab's program and return its answer.
 
         Raises:
             HsmctlError: the program reported an error, or ended without an answer.
         """
         done = subprocess.run(  # noqa: S603 - our own program
-            self._command(name, *words), capture_output=True, text=True, check=False
+            self._command(name, *words), input=stdin, capture_output=True, text=True, check=False
         )
         answer: Mapping[str, Any] = json.loads(done.stdout or "{}")
         if "error" in answer:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import os
 import subprocess
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import load_der_public_key
 from live_lab import LiveLab, until
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.lab_client.ports import LabOptions
+from hsmctl.lab_client.ports import CloneUser, LabOptions
 from hsmctl.token.rules.key import KeyKind
 
 LIBP11_PIN = 32
@@ -96,3 +97,14 @@ def test_a_name_always_gives_the_same_copy(live: LiveLab, outside: Outside, tmp_
         live.program.clone_for("other", str(tmp_path))
     with pytest.raises(UsageError, match="clone name"):
         live.program.clone_for("no/name", None)
+
+
+def test_a_service_gets_a_copy_of_its_own_which_follows_its_password(live: LiveLab, tmp_path: Path) -> None:
+    owner, folder = "nobody" if os.geteuid() == 0 else getpass.getuser(), tmp_path / "copies" / "service"
+    for pin in ("ops_cu:first password", "ops_cu:second password"):
+        live.program.clone_for("service", str(folder), CloneUser(owner=owner, pin=pin))
+    assert {path.owner() for path in (folder, *folder.rglob("*"))} == {owner}
+    assert folder.parent.stat().st_mode & 0o001
+    service = Outside(live, "service")
+    assert service.pin == "ops_cu:second password"
+    assert "tls" in service.pkcs11_tool("--list-objects", "--type", "privkey")
