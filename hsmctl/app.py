@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from hsmctl.lab_client.lab import LabService
     from hsmctl.lab_client.tools import LabServices
     from hsmctl.posture.posture import PostureService
+    from hsmctl.recovery_services import RecoveryServices
     from hsmctl.token.ports import Login
     from hsmctl.token.rules.replica import Replica
 
@@ -216,6 +217,13 @@ class Hsmctl(ClusterServices):
         return self.checking_login() if _is_stored(self.context.password) else None
 
     @cached_property
+    def recovery(self) -> RecoveryServices:
+        """Drills, recovery reports, what-if and capacity."""
+        from hsmctl.recovery_services import RecoveryServices
+
+        return RecoveryServices(self, self._login_without_typing)
+
+    @cached_property
     def lab(self) -> LabService:
         """The lab in the settings' lab folder, whatever the context."""
         from hsmctl.lab_client.lab import LabService
@@ -245,6 +253,7 @@ class Hsmctl(ClusterServices):
             "kms": lambda: self.kms.playbook(),
             "mtls": lambda: self.mtls.playbook,
             "backup": lambda: self.backup.playbook(),
+            "recovery": lambda: self.recovery.drills.playbook(),
             "user": lambda: self.user.playbook,
             "quorum": lambda: self.quorum.playbook,
             "sync": lambda: self.key_repair.playbook,

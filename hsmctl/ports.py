@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.ports import NetworkCache, NetworkReader
     from hsmctl.posture.ports import AccountAccess, AccountRecords, VpcSettings
+    from hsmctl.recovery.ports import DrillHosts, RecoveryAccount
     from hsmctl.status.ports import CloudTrail
     from hsmctl.sync.ports import History
     from hsmctl.team.local_state import LocalState
@@ -311,6 +312,20 @@ class Ports:
     def _here(self, service: str) -> object:
         """A client of an AWS service in the context's region."""
         return self.aws.client(service, self.aws.plane.region)
+
+    @cached_property
+    def recovery_account(self) -> RecoveryAccount:
+        """Quotas, addresses of client hosts, and the security group of a drill's cluster."""
+        from hsmctl.recovery.io.account import AwsRecoveryAccount
+
+        return AwsRecoveryAccount(self.aws.client)
+
+    @cached_property
+    def drill_hosts(self) -> DrillHosts:
+        """The configuration of a drill's cluster on client hosts."""
+        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
+
+        return HostDrillFiles(self.hosts, self._context.clients, self.clock)
 
     @cached_property
     def lab(self) -> LabProgram:

@@ -39,6 +39,10 @@ COMMANDS = {
     "backup.show@1": ["backup", "show", "backup-q2w3e4r5t6y"],
     "backup.inspect@1": ["backup", "inspect", "backup-q2w3e4r5t6y"],
     "backup.check@1": ["backup", "check"],
+    "cluster.what-if@1": ["cluster", "what-if"],
+    "cluster.capacity@1": ["cluster", "capacity"],
+    "recovery.report@1": ["recovery", "report"],
+    "recovery.manifest@1": ["recovery", "manifest", "--sign", "{folder}/alice.pem"],
     "iam.policy@1": ["iam", "policy", "provisioner"],
     "operation.plan@1": ["hsm", "add", "--dry-run"],
     "operation.change@1": ["hsm", "add"],
@@ -121,6 +125,8 @@ IN_A_TEAM = {"team.status@1", "team.unlock@1", "team.offline@1"}
 """Answers that need a shared state; tests/team checks them against their schemas."""
 WITH_KMS = {"kms.store.list@1", "kms.store.show@1", "kms.store.preflight@1", "kms.key.list@1", "kms.key.usage@1"}
 """Answers that need KMS; tests/support/kms_world.py checks them against their schemas."""
+AFTER_A_RESTORE = {"backup.drill@1"}
+"""tests/recovery/test_drill.py checks it against its schema."""
 
 
 def views() -> Iterator[View[Any]]:
@@ -133,7 +139,7 @@ def views() -> Iterator[View[Any]]:
 
 
 def test_every_answer_has_a_shipped_schema() -> None:
-    pinned = {*COMMANDS, *ON_A_TOKEN, *WITH_KMS, *IN_A_TEAM}
+    pinned = {*COMMANDS, *ON_A_TOKEN, *AFTER_A_RESTORE, *WITH_KMS, *IN_A_TEAM}
     assert {view.schema for view in views()} == pinned
     assert {path.stem for path in FOLDER.iterdir()} == pinned
 

@@ -45,7 +45,7 @@ def test_every_call_is_allowed_by_a_role_and_readers_have_no_other() -> None:
 
 def test_no_condition_needs_a_tag_unless_it_is_asked_for() -> None:
     def tags(tag: str) -> list[str]:
-        every = (each for role in PolicyRole for each in policy(role, PolicyScope(tag=tag)))
+        every = (each for role in PolicyRole if role != "drill" for each in policy(role, PolicyScope(tag=tag)))
         return [name for each in every for names in each.conditions.values() for name in names if "Tag/" in name]
 
     assert tags("") == []

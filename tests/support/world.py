@@ -21,6 +21,7 @@ from memory_clients import MemoryClients, MemoryCluster, MemoryConsoles
 from memory_history import MemoryHistory
 from memory_initialization import MemoryCeremonies, WordPapers
 from memory_lab import FakeLab
+from memory_recovery import MemoryRecovery
 from memory_tokens import FakeToken, FakeTokens
 from safety_check_data import FakeEstate, FakeGrounds
 from sample_cluster import (
@@ -187,6 +188,7 @@ class World:
         self.estate = FakeEstate()
         self.account = FakeAccount()
         self.trail, self.audit = FakeTrail(), FakeAuditLog()
+        self.recovery = MemoryRecovery()
         self.ceremonies = MemoryCeremonies()
         self.network: NetworkReader = SilentNetwork()
         self.probe: ProbeService | None = None
@@ -221,6 +223,7 @@ class World:
         vars(ports).update(edits=FakeEdits(self.plane), grounds=FakeGrounds(), backups=FakeBackups(self.plane))
         vars(ports).update(account_access=self.account, account_records=self.account)
         vars(ports).update(vpc_settings=self.account, iam_trail=self.trail)
+        vars(ports).update(recovery_account=self.recovery, drill_hosts=self.recovery)
         vars(ports).update(papers=WordPapers(), ceremonies=self.ceremonies)
         vars(ports).update(network=self.network, network_cache=NoCache())
         return ports

@@ -143,4 +143,5 @@ noun = Noun(
     release_backup,
     share_backup,
     unshare_backup,
+    later={"drill": "hsmctl.recovery.commands.drill"},
 )

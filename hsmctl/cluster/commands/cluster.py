@@ -57,5 +57,7 @@ noun = Noun(
         "scale": "hsmctl.cluster.commands.cluster_scale",
         "init": "hsmctl.cluster.commands.cluster_init",
         "activate": "hsmctl.cluster.commands.cluster_activate",
+        "what-if": "hsmctl.recovery.commands.what_if",
+        "capacity": "hsmctl.recovery.commands.capacity",
     },
 )

@@ -8,10 +8,13 @@ authorization reference is newer and is followed here.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.cluster.rules import kms_actions
+
+DRILL_TAG = "hsmctl:drill"
+"""The tag of the temporary cluster of `backup drill`."""
 
 
 class PolicyRole(StrEnum):
@@ -29,6 +32,8 @@ class PolicyRole(StrEnum):
     """Lists, copies, shares, retains, deletes and restores backups."""
     KMS = "kms"
     """A viewer that can also manage KMS key stores and keys, except deleting them."""
+    DRILL = "drill"
+    """A viewer that can also restore a backup into a temporary cluster, and delete that cluster."""
     BREAK_GLASS = "break-glass"
     """Changes that cannot be undone: assume this role only with a reason, and set an alarm on its use."""
 
@@ -52,7 +57,7 @@ class PolicyScope:
     account: str = "*"
     cluster: str = "*"
     tag: str = ""
-    """Tag key that a backup or a new cluster must have; by default none, because hsmctl sets no tags itself."""
+    """Tag key that a backup or a new cluster must have; by default none."""
 
     def tagged(self, what: str) -> Mapping[str, Mapping[str, str]]:
         """The condition that the request or the resource has the tag."""
@@ -114,6 +119,7 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
         PolicyRole.PROVISIONER: _provisioner,
         PolicyRole.BACKUP: _backup,
         PolicyRole.KMS: _kms,
+        PolicyRole.DRILL: _drill,
         PolicyRole.BREAK_GLASS: _break_glass,
     }[role](scope)
 
@@ -237,6 +243,21 @@ def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
     return tuple(
         Statement(sid=sid + kind, actions=actions, conditions={"StringEquals": {"kms:KeyOrigin": origin}})
         for kind, origin in (("OfStores", "AWS_CLOUDHSM"), ("Imported", "EXTERNAL"))
+    )
+
+
+def _drill(scope: PolicyScope) -> tuple[Statement, ...]:
+    own, clusters = replace(scope, tag=DRILL_TAG), (scope.arn("cluster", "*"),)
+    creates, changes = (
+        ("cloudhsm:CreateCluster", "cloudhsm:TagResource"),
+        ("cloudhsm:CreateHsm", "cloudhsm:DeleteCluster"),
+    )
+    return (
+        *_viewer(scope),
+        *(each for each in _provisioner(scope) if each.sid in ("HsmDelete", "HsmNetwork", "ServiceRole")),
+        Statement(sid="DrillCreate", actions=creates, conditions=own.tagged("Request")),
+        Statement(sid="DrillChange", actions=changes, resources=clusters, conditions=own.tagged("Resource")),
+        Statement(sid="DrillRemove", actions=("cloudhsm:DeleteBackup", "cloudhsm:ListTags", "ec2:DeleteSecurityGroup")),
     )
 
 

@@ -1,0 +1,126 @@
+"""Reads how much of each limit a cluster and its account use, now and in the past."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from functools import partial
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.metric_values import Sample
+from hsmctl.aws.ports import ControlPlane, Metrics
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.evidence import Ok, Outcome
+from hsmctl.base.ports import Clock
+from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, Quota
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.host.cli_hosts import ConsoleService
+from hsmctl.host.rules.user import Role
+from hsmctl.recovery.ports import RecoveryAccount
+from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
+from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
+from hsmctl.recovery.timed_reads import TimedReads
+from hsmctl.sync.ports import History
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.token.ports import Login
+from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
+
+_NOW, _PAST = timedelta(minutes=15), timedelta(days=90)
+_FEWER_KEYS = "delete keys that are not needed, or use a second cluster"
+
+Measure = Callable[[Cluster, LimitUse], LimitUse]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CapacityService:
+    """Measures limits (user guide, AWS CloudHSM quotas)."""
+
+    clock: Clock
+    plane: ControlPlane
+    metrics: Metrics
+    history: History
+    account: RecoveryAccount
+    console: ConsoleService
+    login: Callable[[], Login | None]
+    """The crypto user; None if its password would have to be typed."""
+
+    def read(self, cluster: Cluster, seconds: float) -> tuple[LimitUse, ...]:
+        """The use of every limit; one that cannot be read in time is unknown."""
+        reads = TimedReads(self.clock, seconds)
+        begun = {base: reads.start(base.name, partial(read, cluster, base)) for base, read in self._limits(cluster)}
+        return tuple(_settled(base, wait()) for base, wait in begun.items())
+
+    def _limits(self, cluster: Cluster) -> list[tuple[LimitUse, Measure]]:
+        most = limits(cluster.hsm_type)
+        rows: tuple[tuple[str, int, str, Measure], ...] = (
+            ("keys", most.keys, _FEWER_KEYS, self._keys),
+            ("asymmetric keys", most.asymmetric, _FEWER_KEYS, self._asymmetric),
+            ("users", most.users, "delete users that are not needed", self._users),
+            ("sessions of an HSM", SESSIONS, "find the applications that leave sessions open", self._sessions),
+            ("HSMs", HSMS, "use a second cluster", lambda one, base: measured(base, len(existing_hsms(one)))),
+            ("HSMs in the region", DOCUMENTED_HSMS, MORE_QUOTA, self._region_hsms),
+            ("clusters in the region", DOCUMENTED_CLUSTERS, MORE_QUOTA, self._region_clusters),
+        )
+        return [(LimitUse(name=name, limit=limit, fix=fix), read) for name, limit, fix, read in rows]
+
+    def _keys(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+        """CloudWatch's history begins anew when all HSMs are replaced; then that of `sync check` is used."""
+        used, days = self._metric(cluster, KEY_METRIC)
+        if len(days) < LEAST_DAYS:
+            checks = self.history.checks(cluster.cluster_id, self.clock.now() - _PAST)
+            seen = by_day(Sample(check.at, check.keys) for check in checks if check.keys)
+            if len(seen) > len(days):
+                return measured(replace(base, note="history of the keys that sync check saw"), used, seen)
+        return measured(base, used, days)
+
+    def _users(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+        return measured(base, *self._metric(cluster, USER_METRIC, lambda free: base.limit - free))
+
+    def _sessions(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+        return measured(base, *self._metric(cluster, "HsmSessionCount"))
+
+    def _metric(self, cluster: Cluster, name: str, used: Callable[[float], float] = float) -> tuple[int, Days]:
+        """The use on the fullest HSM, now and by day."""
+        ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        read = partial(self.metrics.samples, cluster.cluster_id, ids, name)
+        now = [used(values[-1].value) for values in read(_NOW).values() if values] if ids else []
+        if not now:
+            raise Unreachable(f"CloudWatch has no recent {name}", hint=f"hsmctl status {cluster.cluster_id}")
+        past = (Sample(each.at, used(each.value)) for values in read(_PAST).values() for each in values)
+        return int(max(now)), by_day(past)
+
+    def _asymmetric(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+        """No metric counts them. Keys that the crypto user cannot see may all be asymmetric."""
+        total, _ = self._metric(cluster, KEY_METRIC)
+        bound = measured(replace(base, note="at most: all keys are counted"), total)
+        if bound.level is OK:
+            return bound
+        if (login := self.login()) is None:
+            return replace(base, note="only a crypto user can count them", fix="set user and password in the context")
+        with self.console.open(cluster.cluster_id) as console, console.login(login, Role.CRYPTO_USER) as session:
+            keys = [key for key in session.keys()[0] if key.token]
+        seen, hidden = sum(key.object_class in ("private-key", "public-key") for key in keys), max(0, total - len(keys))
+        use = measured(replace(base, note=f"at least: {hidden:,} keys are not visible" if hidden else ""), seen)
+        return replace(use, level=UNKNOWN) if use.level is OK and measured(base, seen + hidden).level is not OK else use
+
+    def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+        used = sum(len(existing_hsms(each)) for each in self.plane.clusters())
+        return _of_quota(base, used, self.account.quotas(cluster.region).hsms)
+
+    def _region_clusters(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+        used = sum(each.state is not ClusterState.DELETED for each in self.plane.clusters())
+        return _of_quota(base, used, self.account.quotas(cluster.region).clusters)
+
+
+def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:
+    """A full quota stops nothing that runs, and it can be raised, so it is only a warning."""
+    note = "default quota; the account's own was not read" if quota.documented else ""
+    use = measured(replace(base, limit=quota.value, note=note), used)
+    return use if use.level is OK else replace(use, level=UNKNOWN if quota.documented else WARN)
+
+
+def _settled(base: LimitUse, outcome: Outcome[LimitUse]) -> LimitUse:
+    if isinstance(outcome, Ok):
+        return outcome.value
+    return replace(base, note=f"not read: {outcome.error}", fix=outcome.error.hint)

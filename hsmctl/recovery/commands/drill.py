@@ -1,0 +1,111 @@
+"""`backup drill`: restore a backup into a temporary cluster and compare it with a manifest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import click
+
+from hsmctl.aws.cluster import Backup
+from hsmctl.base.errors import Conflict
+from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.text_format import instant
+from hsmctl.change.rules.event import Event
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import details
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, DrillVerdict, origin
+
+_MARKS = {DrillVerdict.PASSED: Mark.REPORTED, DrillVerdict.FAILED: Mark.BAD, DrillVerdict.UNKNOWN: Mark.UNREADABLE}
+_SHOWN = 20
+_FILE = click.Path(path_type=Path)
+
+
+@verb(
+    "drill",
+    "hsmctl -c prod backup drill --dry-run",
+    "hsmctl -c prod backup drill cluster-a2b3c4d5e6f --backup backup-q2w3e4r5t6y --confirm 4d5e6f",
+)
+@click.argument("cluster", required=False)
+@click.option("--backup", metavar="BACKUP", help="Backup to restore. Default: the newest.")
+@click.option("--manifest", metavar="FILE", type=_FILE, help="Manifest. Default: the last one before the backup.")
+@click.option(
+    "--signer", metavar="FILE", type=_FILE, help="Public key of the manifest, if the journal does not know it."
+)
+@click.option("--client", metavar="NAME", help="Client host that reads the keys. Default: the first that answers.")
+@click.option("--subnet", metavar="ID", help="Subnet of the temporary cluster. Default: one of the cluster's.")
+@changes
+def drill(
+    session: Session,
+    cluster: str | None,
+    backup: str | None,
+    manifest: Path | None,
+    signer: Path | None,
+    client: str | None,
+    subnet: str | None,
+    wish: ChangeOptions,
+) -> int:
+    """Restore a backup into a temporary cluster, compare keys and users with a manifest, and delete that cluster.
+
+    The plan shows the cost first. The cluster itself is not changed, and no key is used. "hsmctl recovery manifest"
+    signs the manifest. Exit code 1: the drill failed. 3: it could not compare.
+    """
+    from hsmctl.recovery.drill_plans import DrillOptions
+
+    def make() -> Plan:
+        options = DrillOptions(manifest=manifest, signer=signer, client=client, subnet=subnet)
+        plan = session.hsmctl.recovery.plans.plan_drill(_backup(session, cluster, backup), options)
+        if not wish.dry_run:
+            session.hsmctl.recovery.login()  # no prompt may wait while an HSM costs money
+        return plan
+
+    return run_change(session, wish, make, partial(_finish, session))
+
+
+verbs = (drill,)
+
+
+def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
+    """The named backup, or the cluster's newest; the cluster can be deleted or in another region."""
+    recovery = session.hsmctl.recovery
+    if name is None:
+        return recovery.plans.newest(cluster or recovery.cluster(None).cluster_id)
+    found = session.hsmctl.backup.show(name)
+    if cluster not in (None, origin(found)):
+        raise Conflict(name, f"it is a backup of {origin(found)}", f"hsmctl backup list {cluster}")
+    return found
+
+
+def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
+    with suppress(DrillNotPassed):
+        run_with_progress(session, events)
+    result = session.hsmctl.recovery.drills.result(plan.steps[0])
+    return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code)
+
+
+def _lines(result: DrillResult, page: Page) -> Iterator[str]:
+    yield f"{_MARKS[result.verdict].glyph} {result}"
+    if result.differences[1:]:
+        shown = result.differences if page.wide else result.differences[:_SHOWN]
+        yield from (f"  {CELLS[each.mismatch].glyph} {each}" for each in shown)
+    more = "hsmctl recovery report -o wide" if result.differences[_SHOWN:] and not page.wide else ""
+    facts = [
+        ("more", more),
+        ("backup", f"of {result.cluster_id}, taken {instant(result.backup_at)}"),
+        ("manifest", result.manifest),
+        ("deleted", f"{result.temporary_cluster}, its HSMs and its backups"),
+        *(("note", note) for note in result.notes),
+        ("next", result.fix),
+    ]
+    yield from (f"  {line}" for line in details(facts))
+
+
+DRILL: View[DrillResult] = View(
+    schema="backup.drill@1", document=DrillResult, lines=_lines, names=lambda result: [result.backup_id]
+)

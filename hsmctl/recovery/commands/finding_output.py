@@ -1,0 +1,40 @@
+"""Statements about recovery as text and as a check."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from hsmctl.cli.table import wrapped
+from hsmctl.cli.view import Case, Check, Level, Page
+from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, worst
+
+_LEVELS = {BAD: Level.CRITICAL, UNKNOWN: Level.UNKNOWN, WARN: Level.WARNING, OK: Level.OK}
+_TOPIC_WIDTH = 18
+
+
+def finding_lines(findings: Sequence[RecoveryFinding], page: Page) -> Iterator[str]:
+    """Each statement behind its mark and topic; `-o wide` adds all names."""
+    indent = min(_TOPIC_WIDTH, max(len(each.topic) for each in findings)) + 6
+    for each in findings:
+        yield from wrapped(f"  {each.level.mark.glyph} {each.topic}  ", each.says.split(), page.width, indent)
+        yield from (f"{'':{indent}}{name}" for name in each.names if page.wide)
+
+
+def fix_lines(findings: Sequence[RecoveryFinding]) -> Iterator[str]:
+    """What to do, in the order of the statements."""
+    fixes = dict.fromkeys(each.fix for each in findings if each.fix)
+    if fixes:
+        yield from ("", "to do, in this order:")
+        yield from (f"  {number} {fix}" for number, fix in enumerate(fixes, 1))
+
+
+def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], fine: str, figures: Mapping[str, int]) -> Check:
+    """The verdict for monitoring: the first of the worst statements, or `fine`."""
+    every = [(scope, each) for scope, findings in groups.items() for each in findings]
+    level = worst(each for _, each in every)
+    says = next(f"{scope}: {each.topic}: {each.says}" for scope, each in every if each.level is level)
+    cases = [
+        Case(labels={"scope": scope, "topic": each.topic}, level=_LEVELS[each.level], says=each.says)
+        for scope, each in every
+    ]
+    return Check(level=_LEVELS[level], says=fine if level is OK else says, figures=figures, cases=cases)

@@ -1,0 +1,157 @@
+"""The noun `recovery`: the report, manifests, and the removal of what a drill left."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from pathlib import Path
+
+import click
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import Noun, Seconds, passphrase_file_option, verb
+from hsmctl.cli.view import Check, Page, View
+from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
+from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
+from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
+
+_HOME = {BAD: "recovery is at risk", WARN: "a drill has passed, with warnings", OK: "a drill has passed"}
+_STANDBY = {
+    BAD: "is not ready to take over",
+    UNKNOWN: "was not seen to be ready to take over",
+    WARN: "could take over after the steps below",
+    OK: "has what it needs to take over",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ManifestWritten:
+    """A manifest that was signed."""
+
+    cluster_id: str
+    file: str
+    taken_at: datetime
+    as_user: str
+    keys: int
+    hidden_keys: int
+    users: int
+    sha256: str
+    key_sha256: str
+
+
+@verb("report", "hsmctl -c prod recovery report", "hsmctl -c prod recovery report --max-age 30d -o nagios", checks=True)
+@click.argument("cluster", required=False)
+@click.option("--to", "target", metavar="REGION", help="Region that should take over. Default: search all regions.")
+@click.option(
+    "--max-age",
+    type=Seconds(),
+    default=f"{PROOF_AGE.days}d",
+    show_default=True,
+    help="Maximum age of drill and manifest.",
+)
+@click.option("--timeout", "deadline", type=Seconds(), default="60s", show_default=True, help="Time limit.")
+def report(session: Session, cluster: str | None, target: str | None, max_age: float, deadline: float) -> int:
+    """Show when a drill last passed, whether another region could take over, and what is missing.
+
+    Exit code 1: something is missing. 6: something could not be read.
+    """
+    session.check_account()
+    recovery, most = session.hsmctl.recovery, timedelta(seconds=max_age)
+    chosen = recovery.cluster(cluster)
+    found = recovery.reports.report(chosen, seconds=deadline - session.lived(), region=target, most=most)
+    return session.show(REPORT, found, region=chosen.region, code=found.level.exit_code)
+
+
+@verb(
+    "manifest",
+    "hsmctl -c prod recovery manifest --sign alice.pem",
+    "hsmctl -c prod recovery manifest --sign 'pkcs11:token=audit;object=manifest' --out manifest.json",
+)
+@click.argument("cluster", required=False)
+@click.option("--sign", "key", metavar="KEY", required=True, help="RSA-2048 key that signs: a PEM file or PKCS#11 URI.")
+@click.option(
+    "--out", "copy", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Also write it to this file."
+)
+@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+@passphrase_file_option
+@click.option("--timeout", "deadline", type=Seconds(), default="5m", show_default=True, help="Time limit.")
+def manifest(
+    session: Session, cluster: str | None, key: str, copy: Path | None, client: str | None, deadline: float
+) -> int:
+    """Sign the list of a healthy cluster's keys and users, for later drills.
+
+    It is kept in the state folder and holds no secret. A cluster whose HSMs differ is refused.
+    """
+    session.check_account()
+    signing, recovery = session.hsmctl.signing, session.hsmctl.recovery
+    chosen = recovery.cluster(cluster)
+    opened = signing.keys.open(key, lambda: signing.ask(f"passphrase of {key}"))
+    signed = recovery.manifests.sign(chosen, opened, host=client, copy=copy, seconds=deadline)
+    written = ManifestWritten(
+        cluster_id=chosen.cluster_id,
+        file=str(signed.file),
+        taken_at=signed.manifest.taken_at,
+        as_user=signed.manifest.as_user,
+        keys=len(signed.manifest.keys),
+        hidden_keys=signed.manifest.hidden_keys,
+        users=len(signed.manifest.users),
+        sha256=signed.digest,
+        key_sha256=signed.signer,
+    )
+    return session.show(MANIFEST, written, region=chosen.region)
+
+
+@verb(
+    "clean",
+    "hsmctl -c prod recovery clean --dry-run",
+    "hsmctl -c prod recovery clean cluster-z9y8x7w6v5u --confirm 7w6v5u",
+)
+@click.argument("temporary", required=False)
+@changes
+def clean(session: Session, temporary: str | None, wish: ChangeOptions) -> int:
+    """Delete the temporary cluster of a drill that cannot be resumed, with its HSMs and backups."""
+    return run_change(session, wish, lambda: session.hsmctl.recovery.plans.plan_clean(temporary))
+
+
+noun = Noun("recovery", "Find out whether keys come back after a disaster.", report, manifest, clean)
+
+
+def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
+    home, standby = worst(shown.home), worst(shown.standby)
+    yield f"{home.mark.glyph} {shown.cluster_id}: {_HOME[home]}"
+    yield from finding_lines(shown.home, page)
+    yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY[standby]}"
+    yield from finding_lines(shown.standby, page)
+    yield from fix_lines((*shown.home, *shown.standby))
+
+
+def _report_check(shown: RecoveryReport) -> Check:
+    findings = (*shown.home, *shown.standby)
+    fine = f"{_HOME[OK]}, and {shown.standby_region} {_STANDBY[OK]}"
+    return check_of({shown.cluster_id: findings}, fine, {"missing": sum(each.level is not OK for each in findings)})
+
+
+def _manifest_lines(shown: ManifestWritten, _: Page) -> Iterator[str]:
+    holds = f"{counted(shown.keys, 'key')} seen as {shown.as_user} and {counted(shown.users, 'user')}"
+    yield f"{Mark.REPORTED.glyph} manifest of {shown.cluster_id}: {holds}"
+    if shown.hidden_keys:
+        yield f"  only counted: {counted(shown.hidden_keys, 'key')} of other users"
+    yield f"  file {shown.file}"
+    yield f"  signed by the key with SHA-256 {shown.key_sha256}"
+
+
+REPORT: View[RecoveryReport] = View(
+    schema="recovery.report@1",
+    document=RecoveryReport,
+    lines=_report_lines,
+    names=lambda shown: [each.topic for each in (*shown.home, *shown.standby) if each.level is not OK],
+    items=lambda shown: (*shown.home, *shown.standby),
+    check=_report_check,
+)
+MANIFEST: View[ManifestWritten] = View(
+    schema="recovery.manifest@1", document=ManifestWritten, lines=_manifest_lines, names=lambda shown: [shown.file]
+)

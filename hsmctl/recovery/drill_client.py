@@ -1,0 +1,154 @@
+"""Reads a temporary cluster through a client host.
+
+If the host's cloudhsm-cli takes a second configuration file, its own file stays as it is. Otherwise the cluster is
+added to that file while it is read, with the documented `configure-cli add-cluster`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.host.cli_hosts import ConsoleService
+from hsmctl.host.cli_ports import Console
+from hsmctl.host.ports import Clients
+from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
+from hsmctl.host.rules.user import Role
+from hsmctl.net.rules.endpoint import named_client
+from hsmctl.recovery.ports import DrillHosts, RecoveryAccount
+from hsmctl.recovery.rules.drill import RestoredContents
+from hsmctl.recovery.rules.drill_steps import DrillClient
+from hsmctl.recovery.rules.manifest import key_entries, user_entries
+from hsmctl.token.ports import Login
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillReader:
+    """The client hosts of a context, as a drill uses them."""
+
+    region: str
+    entries: Sequence[ClientEntry]
+    console: ConsoleService
+    clients: Clients
+    files: DrillHosts
+    account: RecoveryAccount
+    login: Callable[[], Login]
+
+    def choose(self, source: str, host: str | None, group: str) -> DrillClient:
+        """This host or the first that answers; `group` is the source cluster's security group, if it is in the VPC.
+
+        Raises:
+            Conflict: the host could not read a temporary cluster.
+        """
+        state = self.clients.look(host or self.console.speaker(source))
+        _place_of(state, source)
+        own_file = self.files.takes_own_file(state.host)
+        if not own_file:
+            _check_can_add(state)
+        return DrillClient(name=state.host, peers=self._peers(state.host, group), own_file=own_file)
+
+    def read(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> RestoredContents:
+        """The users and keys of a temporary cluster. No key is used."""
+        try:
+            config = self._configure(host, cluster, source, own_file=own_file)
+            with self.console.consoles.open(host, cluster.cluster_id, config) as console:
+                _check_connected(console, cluster)
+                return self._contents(console)
+        finally:
+            with suppress(HsmctlError):  # a later step tries again, after the HSMs are deleted
+                self.unconfigure(host, cluster.cluster_id, own_file=own_file)
+
+    def unconfigure(self, host: str, cluster_id: str, *, own_file: bool) -> None:
+        """Remove the configuration of a temporary cluster, if the host has one."""
+        if own_file:
+            self.files.remove(host, cluster_id)
+        elif any(each.cluster_id == cluster_id for each in _configured(self.clients.look(host))):
+            self.clients.configure(host, "cli", ["remove-cluster", "--cluster-id", cluster_id])
+
+    def _configure(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> str:
+        """Configure the cluster; returns the path of its own file, if it has one."""
+        self.unconfigure(host, cluster.cluster_id, own_file=own_file)
+        state = self.clients.look(host)
+        place = _place_of(state, source)
+        if own_file:
+            return self.files.write(host, cluster, place)
+        _check_can_add(state)
+        self.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[place]))
+        return ""
+
+    def _contents(self, console: Console) -> RestoredContents:
+        users = user_entries(console.users())
+        try:
+            with console.login(self.login(), Role.CRYPTO_USER) as session:
+                keys, total = session.keys()
+        except HsmctlError as error:
+            return RestoredContents(users=users, unread=str(error))
+        if (total or 0) > len(keys):
+            return RestoredContents(users=users, unread=f"only {len(keys):,} of {total:,} keys were listed")
+        return RestoredContents(users=users, keys=key_entries(keys))
+
+    def _peers(self, host: str, group: str) -> tuple[str, ...]:
+        """What a security group must allow for this host: its source, else the members of the source cluster's."""
+        source = next((entry.source for entry in self.entries if entry.name == host), "")
+        peers = self._prefixes(source, host) if source else tuple(group.split())
+        if not peers:
+            why = f"the temporary cluster's security group must allow it, and its address in {self.region} is unknown"
+            raise Conflict(f"client {host}", why, "set source for this client to its IPv4 address")
+        return peers
+
+    def _prefixes(self, source: str, host: str) -> tuple[str, ...]:
+        client = named_client(source, host)
+        if not client.families:
+            return tuple(f"{address}/32" for address in self.account.addresses(self.region, source))
+        return (str(client.cidr or f"{client.address}/32"),) if client.families == (4,) else ()
+
+
+def _configured(state: ClientState) -> tuple[ConfiguredCluster, ...]:
+    found = (each.configuration for each in state.components if each.name == "cli")
+    return next((each.clusters for each in found if each), ())
+
+
+def _place_of(state: ClientState, source: str) -> int:
+    """Which configured cluster has the certificates for the temporary one: the source cluster, or the only one."""
+    ids = [each.cluster_id for each in _configured(state)]
+    if source not in ids and len(ids) != 1:
+        why = "a drill takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
+        hint = f"hsmctl client configure {shell_word(state.host)}, or choose another --client"
+        raise Conflict(f"{source} is not configured on {state.host}", why, hint)
+    return ids.index(source) if source in ids else 0
+
+
+def _check_can_add(state: ClientState) -> None:
+    what = f"cloudhsm-cli on {state.host} takes no second configuration file, and no cluster can be added to its own"
+    if state.locked:
+        raise Conflict(what, state.locked, "set sudo = true for this client in the context")
+    if not all(each.cluster_id for each in _configured(state)):
+        raise Conflict(what, "its cluster has no id there", "run there: configure-cli --cluster-id CLUSTER")
+
+
+def _add_cluster(cluster: Cluster, like: ConfiguredCluster) -> list[str]:
+    options = {
+        "--cluster-id": cluster.cluster_id,
+        "--region": cluster.region,
+        "--hsm-ca-cert": like.ca_file,
+        "--client-cert-hsm-tls-file": like.client_certificate,
+        "--client-key-hsm-tls-file": like.client_key,
+    }
+    return ["add-cluster", *(word for pair in options.items() if pair[1] for word in pair)]
+
+
+def _check_connected(console: Console, cluster: Cluster) -> None:
+    """Refuse to read if the host is not connected to exactly the temporary cluster's number of HSMs."""
+    hint = f"allow {console.host} to reach the subnet on TCP 2223 to 2225, and check its customer CA"
+    what = f"{console.host} did not connect to the temporary cluster"
+    try:
+        connected = len(console.hsms())
+    except HsmctlError as error:
+        raise Unreachable(what, str(error), hint) from error
+    if connected != len(cluster.active_hsms):
+        raise Unreachable(what, f"it reports {counted(connected, 'HSM')}, not {len(cluster.active_hsms)}", hint)

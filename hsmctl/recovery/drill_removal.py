@@ -1,0 +1,120 @@
+"""Deletes a temporary cluster, its HSMs and its backups.
+
+Each step looks at what is there and deletes it, so it can be repeated after a crash. It goes on while AWS does not
+answer or is not ready, because an HSM that stays costs money.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+
+from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, HsmState
+from hsmctl.aws.ports import ControlPlane
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.polling import Wait, until
+from hsmctl.base.ports import Clock
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import Found
+from hsmctl.change.rules.plan import Action, Step
+from hsmctl.cluster.ports import Backups
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.cluster.safety_checks import SafetyCheckService
+from hsmctl.recovery.rules.drill import ready_backups
+from hsmctl.recovery.rules.drill_steps import TAG, own_backups
+
+_LIMIT = timedelta(hours=1)
+_KEEP = "to keep it: hsmctl operation abandon ID --reason TEXT"
+
+Attempt = Callable[[Step, str], str]
+"""Deletes what it can of a cluster, and returns what is still there; empty when it is done."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillRemoval:
+    """Runs the steps that delete."""
+
+    clock: Clock
+    plane: ControlPlane
+    backups: Backups
+    interlocks: SafetyCheckService
+    every: float
+    """Seconds between two attempts."""
+
+    def runners(self) -> Mapping[Action, Runner]:
+        """The runner of each step."""
+        attempts = {
+            Action.DELETE_HSM: self._hsms,
+            Action.DELETE_CLUSTER: self._cluster,
+            Action.DELETE_BACKUP: self._backups,
+        }
+        return {action: Runner(partial(self._repeat, attempt)) for action, attempt in attempts.items()}
+
+    def _repeat(self, attempt: Attempt, step: Step, found: Found) -> Wait[Found]:
+        look = partial(_tried, attempt, step, found["cluster_id"])
+        try:
+            yield from until(look, lambda left: not left, str, clock=self.clock, every=self.every, limit=_LIMIT)
+        except Unreachable as error:
+            raise Unreachable(f"cannot {step.says}", error.what, "resume the operation: HSMs cost money") from error
+        return {}
+
+    def _hsms(self, step: Step, cluster_id: str) -> str:
+        cluster = self._checked(step, cluster_id)
+        return self._delete_hsms(cluster) if cluster else ""
+
+    def _delete_hsms(self, cluster: Cluster) -> str:
+        for hsm in existing_hsms(cluster):
+            self.plane.delete_hsm(cluster.cluster_id, hsm.hsm_id)
+        return ", ".join(f"deleting {hsm.hsm_id}" for hsm in cluster.hsms if hsm.state is not HsmState.DELETED)
+
+    def _cluster(self, step: Step, cluster_id: str) -> str:
+        cluster = self._checked(step, cluster_id)
+        if cluster is None:
+            return ""
+        # A CreateHsm without an answer can still have added an HSM.
+        if cluster.state is not ClusterState.DELETE_IN_PROGRESS and not self._delete_hsms(cluster):
+            self.plane.delete_cluster(cluster_id)
+        return f"deleting {cluster_id}"
+
+    def _backups(self, step: Step, cluster_id: str) -> str:
+        """AWS never deletes the last backup of a cluster itself, and these hold every key."""
+        every, source = self.plane.backups(), step.inputs["source"]
+        own = own_backups(every, cluster_id, step.inputs["backup"])
+        if own and not ready_backups(every, source):
+            why = f"{source} has no READY backup any more, so it may hold the last copy of the keys"
+            raise Conflict(f"{own[0].backup_id} is not deleted", why, _KEEP)
+        for backup in own:
+            if backup.state is BackupState.READY:
+                self.backups.delete(backup.backup_id)
+        return ", ".join(f"deleting {backup.backup_id}" for backup in own)
+
+    def _checked(self, step: Step, cluster_id: str) -> Cluster | None:
+        """The cluster, None if it is deleted.
+
+        Raises:
+            Conflict: it is not this drill's, or it is on hold.
+        """
+        cluster = next((c for c in self.plane.clusters([cluster_id]) if c.state is not ClusterState.DELETED), None)
+        if cluster is None or cluster.state is ClusterState.DELETE_IN_PROGRESS:
+            return cluster
+        if cluster.tags.get(TAG) != step.inputs["drill"]:
+            raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {step.inputs['drill']}", _KEEP)
+        if len(cluster.subnets) != 1:
+            raise Conflict(f"{cluster_id} is not deleted", "it has several subnets, so no drill created it", _KEEP)
+        for precondition in self.interlocks.before_all(cluster, SafetyCheck.HOLD, waivers={}):
+            precondition.check()
+        return cluster
+
+
+def _tried(attempt: Attempt, step: Step, cluster_id: str) -> str:
+    try:
+        return attempt(step, cluster_id)
+    except Unreachable as error:
+        return str(error)
+    except Conflict as error:
+        if not error.what.startswith("cloudhsm:"):
+            raise
+        return str(error)

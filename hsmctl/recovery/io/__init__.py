@@ -1,0 +1,1 @@
+"""Files, client hosts and AWS, as recovery needs them."""

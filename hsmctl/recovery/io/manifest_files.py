@@ -1,0 +1,111 @@
+"""Manifests as files: JSON, with the signature in FILE.sig and the public key in FILE.pem, as for posture reports."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+from hsmctl.base.documents import json_document
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.base.private_files import write_atomically
+from hsmctl.base.text_file import LARGEST_DOCUMENT, decoded, read_limited
+from hsmctl.host.cli_ports import SigningKey
+from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
+from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry
+
+_FORMAT = "hsmctl/manifest@1"
+_HINT = "give a file of hsmctl recovery manifest, with its .sig and .pem beside it"
+
+
+@dataclass(frozen=True, slots=True)
+class SignedManifest:
+    """The bytes of a manifest with their signature."""
+
+    data: bytes
+    signature: bytes
+    public_key: str
+
+    @classmethod
+    def of(cls, manifest: Manifest, key: SigningKey) -> SignedManifest:
+        """Sign a manifest."""
+        data = f"{indented(encoded({'format': _FORMAT, 'manifest': manifest}))}\n".encode()
+        return cls(data, key.sign(sha256(data).digest()), key.public_key)
+
+    @classmethod
+    def read(cls, file: Path, signer: Path | None) -> SignedManifest:
+        """Read a manifest and verify it with this public key, or with the one beside it.
+
+        Raises:
+            UsageError: a file cannot be read.
+            Conflict: the signature does not fit.
+        """
+        key = signer or Path(f"{file}.pem")
+        found = cls(_read(file), _read(Path(f"{file}.sig")), decoded(_read(key), str(key)))
+        if not signed_by(found.public_key, found.signature, found.data):
+            raise Conflict(str(file), "it was changed, or signed with another key", "use an unchanged copy")
+        return found
+
+    @property
+    def digest(self) -> str:
+        """SHA-256 of the file."""
+        return sha256(self.data).hexdigest()
+
+    @property
+    def signer(self) -> str:
+        """SHA-256 of the public key."""
+        return key_fingerprint(self.public_key)
+
+    def write(self, file: Path) -> None:
+        """Write the three files, the manifest last.
+
+        Raises:
+            UsageError: they cannot be written.
+        """
+        try:
+            for suffix, data in ((".sig", self.signature), (".pem", self.public_key.encode()), ("", self.data)):
+                write_atomically(Path(f"{file}{suffix}"), data, 0o600)
+        except OSError as error:
+            raise UsageError(str(file), error.strerror or str(error), "choose a file that you can write") from error
+
+
+def read_manifest(file: Path, digest: str) -> Manifest:
+    """The manifest in a file whose signature was verified when it had this SHA-256.
+
+    Raises:
+        UsageError: the file cannot be read, or is no manifest.
+        Conflict: it has changed.
+    """
+    data = _read(file)
+    if sha256(data).hexdigest() != digest:
+        raise Conflict(str(file), "it was changed after its signature was verified", "use an unchanged copy")
+    try:
+        document = json_document(data)
+        if document["format"] != _FORMAT:
+            raise UsageError(str(file), f"its format is not {_FORMAT}", "update hsmctl")
+        return _manifest(document["manifest"])
+    except (ValueError, KeyError, TypeError) as error:
+        raise UsageError(str(file), "it is not a manifest", _HINT) from error
+
+
+def _manifest(fields: Mapping[str, Any]) -> Manifest:
+    return Manifest(
+        cluster_id=str(fields["cluster_id"]),
+        taken_at=datetime.fromisoformat(fields["taken_at"]).astimezone(UTC),
+        as_user=str(fields["as_user"]),
+        hidden_keys=int(fields["hidden_keys"]),
+        users=tuple(ManifestEntry(**each) for each in fields["users"]),
+        keys=tuple(ManifestEntry(**each) for each in fields["keys"]),
+    )
+
+
+def _read(file: Path) -> bytes:
+    try:
+        with file.open("rb") as stream:
+            return read_limited(stream, str(file), LARGEST_DOCUMENT)
+    except OSError as error:
+        raise UsageError(str(file), error.strerror or str(error), _HINT) from error

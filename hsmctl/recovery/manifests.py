@@ -1,0 +1,129 @@
+"""Signs manifests of healthy clusters, keeps them in the state folder, and chooses the one for a drill."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.ports import Clock
+from hsmctl.base.private_files import private_folder
+from hsmctl.change.ports import Journal
+from hsmctl.host.cli_ports import SigningKey
+from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
+from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
+from hsmctl.sync.cluster_check import EvidenceService
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, EvidenceLevel
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
+from hsmctl.token.ports import Login
+
+_RECORD = "manifest-signed"
+_NAME = "%Y%m%dT%H%M%S.%fZ.json"
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedManifest:
+    """A manifest with a good signature."""
+
+    manifest: Manifest
+    file: Path
+    digest: str
+    signer: str
+    """SHA-256 of the public key."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ManifestService:
+    """The manifests of one context."""
+
+    clock: Clock
+    journal: Journal
+    folder: Path
+    evidence: EvidenceService
+    login: Callable[[], Login]
+
+    def sign(
+        self, cluster: Cluster, key: SigningKey, *, host: str | None, copy: Path | None, seconds: float
+    ) -> VerifiedManifest:
+        """Read the cluster through a client host, sign its manifest and keep it; `copy` is a second file for it.
+
+        Raises:
+            Conflict: the cluster was not seen to be healthy.
+        """
+        self.login()  # a prompt comes before the time limit starts
+        report = self.evidence.check(cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds)
+        manifest = _manifest(report, self.clock.now())
+        signed = SignedManifest.of(manifest, key)
+        if copy is not None:
+            signed.write(copy)
+        what = {"cluster": cluster.cluster_id, "what": "manifest signed"}
+        self.journal.append(_RECORD, {**what, "sha256": signed.digest, "signer": signed.signer})
+        file = private_folder(self.folder / cluster.cluster_id) / manifest.taken_at.astimezone(UTC).strftime(_NAME)
+        signed.write(file)
+        return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer)
+
+    def kept(self, cluster_id: str) -> dict[datetime, Path]:
+        """The files of a cluster's manifests on this machine, by their time."""
+        found = {}
+        for file in (self.folder / cluster_id).glob("*.json"):
+            with suppress(ValueError):
+                found[datetime.strptime(file.name, _NAME).replace(tzinfo=UTC)] = file
+        return found
+
+    def nearest(self, cluster_id: str, backup_at: datetime) -> Path:
+        """The last manifest before a backup, else the first after it.
+
+        Raises:
+            Conflict: there is none.
+        """
+        kept = self.kept(cluster_id)
+        if not kept:
+            hint = f"hsmctl recovery manifest {cluster_id} --sign KEY, or give --manifest FILE"
+            raise Conflict(f"no manifest of {cluster_id}", "a drill compares the backup with one", hint)
+        return kept[max((at for at in kept if at <= backup_at), default=min(kept))]
+
+    def verified(self, file: Path, signer: Path | None) -> VerifiedManifest:
+        """The manifest in a file, signed by this public key or by one that the journal knows.
+
+        Raises:
+            Conflict: it was changed.
+            Denied: its key is unknown.
+        """
+        signed = SignedManifest.read(file, signer)
+        known = (each.get("signer") for each in self.journal.records() if each.get("kind") == _RECORD)
+        if signer is None and signed.signer not in known:
+            why = f"the journal does not know the key that signed it, SHA-256 {signed.signer}"
+            raise Denied(str(file), why, "give the signer's public key: --signer FILE")
+        return VerifiedManifest(read_manifest(file, signed.digest), file.absolute(), signed.digest, signed.signer)
+
+
+def _manifest(report: CoverageReport, now: datetime) -> Manifest:
+    seen = report.evidence
+    if against := _unhealthy(report):
+        hint = f"hsmctl sync check {seen.cluster_id} --via login"
+        raise Conflict(f"{seen.cluster_id} was not seen to be healthy, so no manifest is signed", against, hint)
+    keys = key_entries(seen.keys or ())
+    return Manifest(
+        cluster_id=seen.cluster_id,
+        taken_at=now,
+        as_user=seen.as_user,
+        hidden_keys=max(0, min(seen.counts[KEY_METRIC].values()) - len(keys)),
+        users=user_entries(seen.users or ()),
+        keys=keys,
+    )
+
+
+def _unhealthy(report: CoverageReport) -> str:
+    """Why the report is no basis for a manifest; empty if it is one."""
+    seen = report.evidence
+    if report.verdict is not CoverageVerdict.NO_DIFFERENCE_SEEN:
+        return next((finding.sentence for finding in report.findings), report.verdict)
+    if odd := (*seen.degraded, *seen.moving):
+        return f"not ACTIVE: {', '.join(odd)}"
+    if seen.keys is None or (seen.total or 0) > len(seen.keys):
+        return "not all keys were listed"
+    return "" if seen.counts.get(KEY_METRIC) else "CloudWatch has no key count"

@@ -1,0 +1,93 @@
+"""The used part of each limit, and when it is reached if growth goes on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from itertools import combinations
+from statistics import median
+from typing import NamedTuple
+
+from hsmctl.aws.metric_values import Sample
+from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.creation_checks import Quota
+from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, RecoveryLevel
+from hsmctl.status.rules.fact_findings import FULL, NEARLY
+
+LEAST_DAYS = 7
+"""Days with a value that a forecast needs."""
+_URGENT_DAYS, _SOON_DAYS, _FAR_DAYS = 30, 90, 730
+
+Days = Mapping[int, float]
+"""The highest value of each day, by the day's number."""
+
+
+class RegionQuotas(NamedTuple):
+    """The account's quotas in one region."""
+
+    clusters: Quota
+    hsms: Quota
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LimitUse:
+    """How much of one limit is used."""
+
+    name: str
+    limit: int
+    used: int | None = None
+    percent: int | None = None
+    level: RecoveryLevel = UNKNOWN
+    history_days: int | None = None
+    """Days with a value; None for a limit that has no history."""
+    per_day: float | None = None
+    days_left: int | None = None
+    note: str = ""
+    fix: str = ""
+
+    @property
+    def forecast(self) -> str:
+        """The forecast in words."""
+        if self.history_days is None:
+            return ""
+        if self.per_day is None:
+            return f"forecast needs {counted(LEAST_DAYS - self.history_days, 'more day')}"
+        if self.days_left is None:
+            return f"no growth in {self.history_days} days"
+        when = "more than 2 years" if self.days_left > _FAR_DAYS else f"about {counted(self.days_left, 'day')}"
+        return f"{self.per_day:+,g} a day, full in {when}"
+
+    @property
+    def finding(self) -> RecoveryFinding:
+        """The same as one statement."""
+        used = "" if self.used is None else f"{self.used:,} of {self.limit:,} ({self.percent} %)"
+        says = "; ".join(filter(None, (used, self.forecast, self.note)))
+        return RecoveryFinding(self.name, self.level, says, self.fix)
+
+
+def by_day(samples: Iterable[Sample]) -> Days:
+    """The highest value of each day."""
+    return {each.at.toordinal(): each.value for each in sorted(samples, key=lambda each: each.value)}
+
+
+def measured(base: LimitUse, used: int, days: Days | None = None) -> LimitUse:
+    """The limit with its use, and with a forecast if it has a history."""
+    percent = 100 * used // base.limit if base.limit else 100
+    per_day = _growth(days or {})
+    left = int(max(0, base.limit - used) / per_day) if per_day and per_day > 0 else None
+    level = _level(percent, _FAR_DAYS if left is None else left)
+    use = replace(base, used=used, percent=percent, level=level, fix="" if level is OK else base.fix)
+    return use if days is None else replace(use, history_days=len(days), per_day=per_day, days_left=left)
+
+
+def _growth(days: Days) -> float | None:
+    """The median of the slopes between all days (Theil and Sen), which single odd days do not move."""
+    if len(days) < LEAST_DAYS:
+        return None
+    return round(median((days[later] - days[day]) / (later - day) for day, later in combinations(sorted(days), 2)), 2)
+
+
+def _level(percent: int, days_left: int) -> RecoveryLevel:
+    if percent >= FULL or days_left <= _URGENT_DAYS:
+        return BAD
+    return WARN if percent >= NEARLY or days_left <= _SOON_DAYS else OK

@@ -1,0 +1,149 @@
+"""The result of a drill, and how it follows from a manifest and a restored cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+from enum import StrEnum
+from typing import Any
+
+from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.text_format import age, counted
+from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.recovery.rules.manifest import BackupDifference, Manifest, ManifestEntry, Mismatch, differences
+
+RECORD = "backup-drill"
+"""The kind of a result's record in the journal."""
+_MOST_DIFFERENCES = 1_000
+
+
+class DrillVerdict(StrEnum):
+    """Whether keys and users came back."""
+
+    PASSED = "passed"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The verdict as an exit code."""
+        return {"passed": ExitCode.OK, "failed": ExitCode.NO}.get(self, ExitCode.UNKNOWN)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillResult:
+    """What one drill found."""
+
+    drill_id: str
+    cluster_id: str
+    backup_id: str
+    backup_at: datetime
+    region: str
+    temporary_cluster: str
+    manifest: str
+    manifest_sha256: str
+    at: datetime
+    verdict: DrillVerdict = DrillVerdict.UNKNOWN
+    says: str = ""
+    fix: str = ""
+    differences: tuple[BackupDifference, ...] = ()
+    """The first 1,000; `says` counts all."""
+    notes: tuple[str, ...] = ()
+    """What limits the result."""
+
+    def __str__(self) -> str:
+        return f"drill of {self.backup_id} {self.verdict}: {self.says}"
+
+
+class DrillNotPassed(OperationFailed):
+    """Ends a drill that has removed what it created, so that every front end reports the bad result."""
+
+    def __init__(self, result: DrillResult) -> None:
+        super().__init__(str(result), hint=result.fix)
+        self.exit_code = result.verdict.exit_code
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoredContents:
+    """What was read of the temporary cluster."""
+
+    users: tuple[ManifestEntry, ...]
+    keys: tuple[ManifestEntry, ...] = ()
+    unread: str = ""
+    """Why the keys could not be read."""
+    count: int | None = None
+    """CloudWatch's count of all token keys, if it was needed and arrived."""
+
+
+def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) -> DrillResult:
+    """The result with its verdict. A known difference counts more than keys that could not be read."""
+    wanted = manifest.users if restored.unread else (*manifest.users, *manifest.keys)
+    found, more = differences(wanted, (*restored.users, *restored.keys))
+    found = (*found, *_fewer_hidden(manifest, restored))
+    notes = tuple(_limits(manifest, restored, more))
+    if found:
+        says = str(found[0]) + (f", and {counted(len(found) - 1, 'more difference')}" if found[1:] else "")
+        notes = (_time_between(manifest.taken_at, base.backup_at), *notes)
+        return replace(base, verdict=DrillVerdict.FAILED, says=says, differences=found[:_MOST_DIFFERENCES], notes=notes)
+    if restored.unread:
+        fix = f"use the password that {manifest.as_user} had at the time of the backup, and repeat the drill"
+        return replace(base, says=f"the users came back, but the keys were not read: {restored.unread}", fix=fix)
+    keys, users = counted(len(manifest.keys), "key"), counted(len(manifest.users), "user")
+    says = f"{keys} seen as {manifest.as_user} and {users} came back (reported)"
+    return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="", notes=notes)
+
+
+def _fewer_hidden(manifest: Manifest, restored: RestoredContents) -> Iterator[BackupDifference]:
+    if restored.count is not None and (hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys:
+        says = f"{hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (inferred from counts)"
+        yield BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
+
+
+def _limits(manifest: Manifest, restored: RestoredContents, more: int) -> Iterator[str]:
+    if restored.unread:
+        yield f"the keys were not read: {restored.unread}"
+        return
+    if manifest.hidden_keys:
+        how = "not compared, CloudWatch had no count" if restored.count is None else "compared only by their number"
+        yield f"{counted(manifest.hidden_keys, 'key')} of other users: {how}"
+    if blind := sum(not key.fingerprint for key in manifest.keys):
+        yield f"{counted(blind, 'key')} without a check value: compared only by reference and attributes"
+    if more:
+        yield f"keys and users in the backup that the manifest does not have: {more:,}"
+
+
+def _time_between(manifest: datetime, backup: datetime) -> str:
+    if manifest > backup:
+        return f"the manifest is {age(manifest, backup)} newer than the backup: keys made in between count as missing"
+    return f"the manifest is {age(backup, manifest)} older than the backup: keys deleted in between count as missing"
+
+
+def drill_results(records: Iterable[Mapping[str, Any]]) -> dict[str, DrillResult]:
+    """The results in the journal by the id of their drill; garbled records are left out."""
+    found = {}
+    for record in records:
+        if record.get("kind") == RECORD:
+            with suppress(KeyError, TypeError, ValueError):
+                found[record["result"]["drill_id"]] = _stored(record["result"])
+    return found
+
+
+def _stored(fields: Mapping[str, Any]) -> DrillResult:
+    found = (BackupDifference(**each | {"mismatch": Mismatch(each["mismatch"])}) for each in fields["differences"])
+    typed: dict[str, Any] = {name: datetime.fromisoformat(fields[name]) for name in ("at", "backup_at")}
+    typed |= {"verdict": DrillVerdict(fields["verdict"]), "differences": tuple(found), "notes": tuple(fields["notes"])}
+    return DrillResult(**{**fields, **typed})
+
+
+def origin(backup: Backup) -> str:
+    """The cluster whose keys a backup or a copy of it holds."""
+    return backup.cluster_id or backup.source_cluster
+
+
+def ready_backups(backups: Iterable[Backup], cluster_id: str) -> list[Backup]:
+    """The READY backups of a cluster, and copies of them, newest first."""
+    ready = (each for each in backups if each.state is BackupState.READY and origin(each) == cluster_id)
+    return sorted(ready, key=lambda each: str(each.created), reverse=True)

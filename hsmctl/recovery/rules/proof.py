@@ -1,0 +1,97 @@
+"""Whether a cluster's keys are known to come back: customer CA, backup, manifest and drills."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.text_format import age, counted
+from hsmctl.cluster.rules.backup import Freshness, checked
+from hsmctl.cluster.rules.safety_checks import MOST_FRESH
+from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict
+from hsmctl.recovery.rules.drill_steps import DrillLeftover
+from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, RecoveryLevel
+
+PROOF_AGE = timedelta(days=90)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecoveryReport:
+    """Whether a cluster can be recovered."""
+
+    cluster_id: str
+    level: RecoveryLevel
+    proof: DrillResult | None
+    """The newest drill that passed."""
+    home: tuple[RecoveryFinding, ...]
+    """Whether its keys come back, in the order in which things are to be done."""
+    standby_region: str | None
+    standby: tuple[RecoveryFinding, ...]
+    """Whether another region could take over, in the same order."""
+
+
+def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> Iterator[RecoveryFinding]:
+    """The temporary clusters of drills; `running` are the ids of operations that a process is running."""
+    for each in found:
+        topic = f"temporary {each.cluster_id}"
+        if each.operation and each.operation.operation_id in running:
+            yield RecoveryFinding(topic, OK, "its drill is running")
+            continue
+        what = f"it with {counted(each.hsms, 'HSM')}, which costs money" if each.hsms else "it or backups of it"
+        fix = each.resume or f"hsmctl recovery clean {each.cluster_id}"
+        yield RecoveryFinding(topic, BAD, f"an unfinished drill left {what}", fix)
+
+
+def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
+    """Without the customer CA's certificate no client connects to a restored cluster."""
+    if isinstance(located, Failed):
+        return RecoveryFinding("customer CA", BAD, str(located.error), "set customer_ca in the context to its file")
+    return RecoveryFinding("customer CA", OK, located.value)
+
+
+def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
+    """The age of the newest backup, judged as `backup check` does."""
+    found, fix = checked(cluster, backups, now, MOST_FRESH), f"hsmctl backup list {cluster.cluster_id}"
+    if found.newest is None:
+        return RecoveryFinding("backup", BAD, "none is READY", fix)
+    says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
+    return RecoveryFinding("backup", *((BAD, says, fix) if found.freshness is Freshness.OLD else (OK, says, "")))
+
+
+def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, most: timedelta) -> RecoveryFinding:
+    """The age of the newest manifest."""
+    fix = f"hsmctl recovery manifest {cluster_id} --sign KEY"
+    if newest is None:
+        return RecoveryFinding("manifest", WARN, "none on this machine; a drill needs one", fix)
+    says = f"signed {age(now, newest)} ago"
+    return RecoveryFinding("manifest", *((WARN, says, fix) if now - newest > most else (OK, says, "")))
+
+
+def newest_proof(drills: Sequence[DrillResult]) -> DrillResult | None:
+    """The last drill that passed; `drills` are newest first."""
+    return next((each for each in drills if each.verdict is DrillVerdict.PASSED), None)
+
+
+def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, most: timedelta) -> RecoveryFinding:
+    """The age of the newest drill that passed."""
+    fix = f"hsmctl backup drill {cluster_id}"
+    if proof is None:
+        return RecoveryFinding("proof", BAD, "no drill has passed", fix)
+    says = "; ".join((f"{age(now, proof.at)} ago, {proof}", *proof.notes))
+    return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > most else (OK, says, "")))
+
+
+def of_bad_drills(drills: Sequence[DrillResult], now: datetime) -> Iterator[RecoveryFinding]:
+    """A failed drill counts until the same backup or a newer one passes; `drills` are newest first."""
+    for place, each in enumerate(drills):
+        passed = (later.backup_at for later in drills[:place] if later.verdict is DrillVerdict.PASSED)
+        if each.verdict is DrillVerdict.FAILED and all(at < each.backup_at for at in passed):
+            names = tuple(map(str, each.differences))
+            fix = f"after the next backup: hsmctl backup drill {each.cluster_id}"
+            yield RecoveryFinding("failed drill", BAD, f"{age(now, each.at)} ago, {each}", fix, names)
+            break
+    if drills and (last := drills[0]).verdict is DrillVerdict.UNKNOWN:
+        yield RecoveryFinding("last drill", WARN, f"{age(now, last.at)} ago, {last}", last.fix)

@@ -1,0 +1,63 @@
+"""Which keys exist only on HSMs that are lost.
+
+The lab's HSMs are read one by one. A real cluster reports only whether a key is on every HSM, and counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Sequence
+
+from hsmctl.base.evidence import Ok
+from hsmctl.base.text_format import counted
+from hsmctl.host.rules.user import FULL
+from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, some
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence
+from hsmctl.token.rules.replica import Reading
+
+TOPIC = "keys"
+_CHECK = "hsmctl sync check"
+
+
+def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:
+    """The keys without a copy afterwards, and those with a single one, from the inventory of each HSM."""
+    read = {each.replica.name: each.outcome.value for each in readings if isinstance(each.outcome, Ok)}
+    if missing := sorted((lost | left) - read.keys()):
+        yield RecoveryFinding(TOPIC, UNKNOWN, f"not read: {some(missing)}", _CHECK)
+        return
+    holders: dict[tuple[str, Hashable], set[str]] = {}
+    for name, inventory in read.items():
+        for key in (each for each in inventory.keys if not each.session):
+            holders.setdefault((str(key.identity), (key.identity, key.material)), set()).add(name)
+    copies = [(label, len(hsms & left)) for (label, _), hsms in holders.items() if hsms & lost]
+    gone, single = (tuple(sorted({label for label, count in copies if count == wanted})) for wanted in (0, 1))
+    if gone:
+        yield RecoveryFinding(TOPIC, BAD, f"no other HSM has {some(gone)}", _CHECK, gone)
+    else:
+        yield RecoveryFinding(TOPIC, OK, f"each of {counted(len(holders), 'visible key')} is on an HSM that remains")
+    if single and len(left) > 1:
+        says = f"one copy remains of {some(single)}; clients need two to use a key"
+        yield RecoveryFinding("single copies", WARN, says, _CHECK, single)
+
+
+def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str]) -> RecoveryFinding:
+    """What the coverage of keys and the counts of HSMs say about sole copies."""
+    counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | left}
+    partly = tuple(sorted({key.label for key in evidence.keys or () if key.token and key.coverage != FULL}))
+    which = f"not on every HSM: {some(partly)}" if partly else ""
+    if left <= counts.keys() and (more := max(counts.values()) - max(counts[name] for name in left)):
+        says = f"a lost HSM holds {counted(more, 'key')} more than any that remains (inferred from counts)"
+        return RecoveryFinding(TOPIC, BAD, "; ".join(filter(None, (says, which))), _CHECK, partly)
+    if partly or len(set(counts.values())) > 1:
+        says = f"{which or 'the key counts differ'}; CloudHSM does not report which HSM has a key"
+        return RecoveryFinding(TOPIC, UNKNOWN, says, _CHECK, partly)
+    return _no_difference(evidence, len(lost | left), len(counts))
+
+
+def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int) -> RecoveryFinding:
+    if evidence.keys is not None and (evidence.connected or 0) >= hsms:
+        says = f"{counted(len(evidence.keys), 'key')} seen as {evidence.as_user}: all on every HSM (reported)"
+        return RecoveryFinding(TOPIC, OK, says)
+    if counts == hsms:
+        return RecoveryFinding(TOPIC, OK, "every HSM holds the same number of keys (inferred from counts)")
+    why = next(iter(evidence.failures.values()), "some HSMs have no key count")
+    return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {why}", _CHECK)

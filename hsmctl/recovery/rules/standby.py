@@ -1,0 +1,112 @@
+"""Whether another region could take over (user guide, copy-backup-to-region and cloned-clusters)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.text_format import age, counted
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.posture.rules.backup_rules import OLDEST_COPY
+from hsmctl.recovery.rules.capacity import RegionQuotas
+from hsmctl.recovery.rules.drill import origin, ready_backups
+from hsmctl.recovery.rules.drill_steps import TAG
+from hsmctl.recovery.rules.finding import BAD, MORE_QUOTA, OK, UNKNOWN, WARN, RecoveryFinding, some, unread
+
+_COPY = "backup copy"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StandbyRegion:
+    """What another region has of a cluster."""
+
+    name: str
+    copy: Backup | None
+    """The newest READY copy of a backup."""
+    clone: Cluster | None
+    clusters: tuple[Cluster, ...]
+    """All its clusters, which count for the quotas."""
+
+
+def standby_region(
+    name: str, cluster: Cluster, clusters: Sequence[Cluster], backups: Sequence[Backup]
+) -> StandbyRegion:
+    """Find copy and clone. A clone has the cluster's certificate, also after its backup is deleted."""
+    there = tuple(each for each in clusters if each.state is not ClusterState.DELETED)
+    copies = {each.backup_id for each in backups if origin(each) == cluster.cluster_id}
+    own = cluster.certificates.cluster
+    related = (each for each in there if each.source_backup_id in copies or (own and each.certificates.cluster == own))
+    clone = max((each for each in related if TAG not in each.tags), key=lambda one: len(one.active_hsms), default=None)
+    copy = next(iter(ready_backups(backups, cluster.cluster_id)), None)
+    return StandbyRegion(name=name, copy=copy, clone=clone, clusters=there)
+
+
+def best(regions: Mapping[str, Outcome[StandbyRegion]], wanted: str | None) -> StandbyRegion | None:
+    """The wanted region, else the one with a clone, else the one with the newest copy."""
+    read = (each.value for _, each in sorted(regions.items()) if isinstance(each, Ok))
+    able = (each for each in read if each.copy or each.clone or each.name == wanted)
+    return max(able, key=lambda each: (bool(each.clone), str(each.copy.created) if each.copy else ""), default=None)
+
+
+def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> RecoveryFinding:
+    """The statement if no region was seen to have a copy or a clone."""
+    failed = {name: each.error for name, each in sorted(regions.items()) if isinstance(each, Failed)}
+    for error in failed.values():
+        says = f"none seen; {some(list(failed))} not read: {error}"
+        return RecoveryFinding(_COPY, UNKNOWN, says, error.hint, tuple(failed))
+    return RecoveryFinding(_COPY, BAD, "no other region has one", f"hsmctl backup copy {backup} --to REGION")
+
+
+def of_copy(region: StandbyRegion, backup: str, failed: Sequence[str], now: datetime) -> RecoveryFinding:
+    """The newest copy; `backup` is the newest one at home, `failed` are the backups whose last drill failed."""
+    copy, fix = region.copy, f"hsmctl backup copy {backup} --to {region.name}"
+    if copy is None:
+        return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
+    says = f"{copy.backup_id} in {region.name} has the keys of {age(now, copy.created)} ago"
+    if copy.backup_id in failed or copy.source_backup in failed:
+        return RecoveryFinding(_COPY, BAD, f"{says}; it failed a drill", "copy a backup that passed a drill")
+    fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
+    return RecoveryFinding(_COPY, *((OK, says, "") if fresh else (BAD, says, fix)))
+
+
+def of_quotas(region: StandbyRegion, hsms: int, quotas: Outcome[RegionQuotas]) -> Iterator[RecoveryFinding]:
+    """Whether the region's quotas allow a cluster with this number of HSMs."""
+    if isinstance(quotas, Failed):
+        yield unread("quotas", quotas)
+        return
+    others = [each for each in region.clusters if each is not region.clone]
+    needed = {"cluster": len(others) + 1, "HSM": sum(len(existing_hsms(each)) for each in others) + hsms}
+    for (name, count), quota in zip(needed.items(), quotas.value, strict=True):
+        whose = "by default; the account's own quota was not read" if quota.documented else f"in {region.name}"
+        level = OK if count <= quota.value else UNKNOWN if quota.documented else BAD
+        says = f"{count} needed, {quota.value} allowed {whose}"
+        yield RecoveryFinding(f"{name} quota", level, says, "" if level is OK else MORE_QUOTA)
+
+
+def of_clone(region: StandbyRegion, hsms: int, now: datetime) -> RecoveryFinding:
+    """The clone, and whether it has this number of HSMs."""
+    clone, there = region.clone, f"hsmctl --region {region.name}"
+    if clone is None:
+        copy = region.copy.backup_id if region.copy else "COPY"
+        fix = f"{there} cluster create --from-backup {copy} --subnet SUBNET --subnet SUBNET"
+        return RecoveryFinding("clone", WARN, f"none in {region.name}: taking over begins with a restore", fix)
+    has = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsms, 'HSM')}"
+    says = f"{has}; restored {age(now, clone.created)} ago, and AWS copies no later key to it"
+    fix = f"{there} cluster scale {clone.cluster_id} --to {hsms}"
+    return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsms else (WARN, says, fix)))
+
+
+def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
+    """The client hosts that are configured for the clone's HSMs or, if it has none, are in the region."""
+    clone, topic = region.clone, "client hosts"
+    what, fix = f"in {region.name}", f"add a client in {region.name} to the context, with its instance as source"
+    if clone and clone.active_hsms:
+        what = f"configured for {clone.cluster_id}"
+        fix = f"hsmctl --region {region.name} client configure HOST --cluster {clone.cluster_id}"
+    if names := tuple(name for name, each in sorted(ready.items()) if isinstance(each, Ok) and each.value):
+        return RecoveryFinding(topic, OK, f"{what}: {some(names)}", "", names)
+    failed = (unread(topic, each) for each in ready.values() if isinstance(each, Failed))
+    return next(failed, RecoveryFinding(topic, WARN, f"none of the context is {what}", fix))

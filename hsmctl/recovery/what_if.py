@@ -1,0 +1,86 @@
+"""Reads what depends on the HSMs of a cluster: keys, clients and KMS key stores."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.ports import Clock
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyCheckService
+from hsmctl.host.ports import Clients
+from hsmctl.net.collect import NetCollectService
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.explain import explain, load
+from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.locate import Located, locate_client, locate_hsm
+from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace
+from hsmctl.recovery.rules.what_if import KeyFacts, LossFacts
+from hsmctl.recovery.timed_reads import TimedReads
+
+_KEY_PART = 0.9
+"""The part of the time limit for the keys, so that what was read of them still arrives."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WhatIfService:
+    """Collects the facts of a what-if. It changes nothing and uses no key."""
+
+    clock: Clock
+    interlocks: SafetyCheckService
+    net: NetCollectService
+    clients: Clients
+    entries: Sequence[ClientEntry]
+
+    def facts(self, cluster: Cluster, read_keys: Callable[[Cluster, float], KeyFacts], seconds: float) -> LossFacts:
+        """Read everything at the same time; what fails or is late is kept as such."""
+        reads = TimedReads(self.clock, seconds)
+        keys = reads.start("the keys", lambda: read_keys(cluster, _KEY_PART * seconds))
+        unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
+        backups = reads.start("CloudHSM", lambda: self.interlocks.plane.backups(cluster.cluster_id))
+        stores = reads.start("KMS", self.interlocks.key_stores.all)
+        clients = self._clients(cluster, reads)
+        return LossFacts(
+            cluster=cluster, unhealthy=unhealthy(), keys=keys(), backups=backups(), key_stores=stores(), clients=clients
+        )
+
+    def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
+        ids, checks = [hsm.hsm_id for hsm in cluster.active_hsms], self.interlocks
+        samples = checks.metrics.samples(cluster.cluster_id, ids, UNHEALTHY, checks.span) if ids else {}
+        return frozenset(name for name, values in samples.items() if values and values[-1].value)
+
+    def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
+        sources = {entry.name: named_client(entry.source, entry.name) for entry in self.entries if entry.source}
+        looking = reads.start_each(self.clients.names(), self.clients.look)
+        places: dict[str, Outcome[ClientPlace]] = {}
+        if sources and cluster.active_hsms:
+            found = reads.start("the network", lambda: self._places(without_absent_hsms(cluster), sources))()
+            places = {name: found if isinstance(found, Failed) else Ok(found.value[name]) for name in sources}
+        states = looking()
+        return tuple(ClientFacts(name, states.get(name), places.get(name)) for name in {**states, **sources})
+
+    def _places(self, cluster: Cluster, clients: Mapping[str, Client]) -> dict[str, ClientPlace]:
+        families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
+        ends = Endpoints(cluster=cluster, clients=tuple(clients.values()), families=tuple(families))
+        inquiry = load(self.net.collect(ends).document)
+        pairs, snapshot = explain(inquiry).pairs, inquiry.snapshot
+        zones = {zone: hsm.zone for hsm in cluster.hsms if (zone := _zone_id(locate_hsm(snapshot, hsm, 4)))}
+        return {name: _place(client, snapshot, zones, pairs) for name, client in clients.items()}
+
+
+def _place(client: Client, snapshot: Snapshot, zones: Mapping[str, str], pairs: Sequence[PairResult]) -> ClientPlace:
+    """`zones` are the names of zones by their ids, which are the same in every account."""
+    own = [pair for pair in pairs if pair.client == client.name]
+    return ClientPlace(
+        zone=zones.get(_zone_id(locate_client(snapshot, client, next(iter(client.families), 4), None)), ""),
+        blocked=frozenset(pair.hsm for pair in own if pair.verdict is NetVerdict.BLOCKED),
+        unknown=frozenset(pair.hsm for pair in own if pair.verdict is NetVerdict.UNKNOWN),
+    )
+
+
+def _zone_id(found: Located) -> str:
+    return found.endpoint.subnet.zone if found.endpoint and found.endpoint.subnet else ""

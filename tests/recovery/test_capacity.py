@@ -1,0 +1,68 @@
+"""Each limit in percent, and a forecast only where the history allows one."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from command_run import hsmctl
+from drill_world import reported
+from world import CLUSTER, HSMS, NOW, World, lab_context
+
+from hsmctl.base.errors import Denied
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.recovery.rules.capacity import LimitUse, measured
+from hsmctl.sync.rules.history import PastCheck
+
+
+def limits(world, **more):
+    found = hsmctl(world, "cluster", "capacity", "-o", "json", **more).document["data"]["limits"]
+    return {each["name"]: each for each in found}
+
+
+@pytest.mark.parametrize(
+    ("values", "level", "forecast"),
+    [
+        (range(100, 160, 10), "ok", "forecast needs 1 more day"),
+        (range(100, 170, 10), "warn", "+10 a day, full in about 84 days"),
+        (range(640, 710, 10), "bad", "+10 a day, full in about 30 days"),
+        (range(10), "ok", "+1 a day, full in more than 2 years"),
+        ([100] * 8 + [990, 100], "ok", "no growth in 10 days"),
+        (range(860, 790, -10), "warn", "no growth in 7 days"),
+    ],
+)
+def test_the_forecast_follows_steady_growth_and_no_spike(values, level, forecast):
+    use = measured(LimitUse(name="keys", limit=1_000), values[-1], dict(enumerate(values)))
+    assert (use.level, use.forecast) == (level, forecast)
+
+
+def test_the_fullest_hsm_counts():
+    world = World()
+    world.estate.keys[HSMS[1]] = (16_000,)
+    assert [each["percent"] for each in limits(world).values()] == [96, None, 0, 0, 10, 50, 25]
+    assert hsmctl(world, "cluster", "capacity").code == 1
+
+
+def test_the_history_of_checks_stands_in_for_that_of_cloudwatch():
+    world = World()
+    for day in range(7):
+        at, keys = NOW - timedelta(days=day), 700 - 100 * day
+        check = PastCheck(at=at, scope=CLUSTER, verdict="in sync", says="", exit=0, keys=keys, replicas=())
+        world.history.record(check, frozenset())
+    assert limits(world)["keys"]["days_left"] == (16_666 - 5) // 100
+
+
+@pytest.mark.parametrize(("secret", "level"), [(2_990, "ok"), (0, "unknown")])
+def test_asymmetric_keys_are_counted_if_they_could_be_near_their_limit(tmp_path, secret, level):
+    world, file = World(), tmp_path / "password"
+    file.touch(0o600)
+    file.write_text("correct horse")
+    world.estate.keys = dict.fromkeys(HSMS, (3_000,))
+    world.consoles.cluster.keys = (reported(1),) * secret + (reported(2, object_class="private-key"),) * 10
+    found = limits(world, context=replace(lab_context(), password=Source(SourceKind.FILE, (str(file),))))
+    assert (found["asymmetric keys"]["used"], found["asymmetric keys"]["level"]) == (10, level)
+
+
+def test_a_metric_that_cannot_be_read_is_not_zero():
+    world = World()
+    world.estate.keys_error = Denied("cloudwatch:GetMetricData denied")
+    assert (limits(world)["keys"]["used"], hsmctl(world, "cluster", "capacity").code) == (None, 6)

@@ -1,0 +1,201 @@
+"""A drill says exactly what did not come back, and deletes what it created and nothing else."""
+
+import json
+from contextlib import suppress
+from dataclasses import replace
+from decimal import Decimal
+
+import jsonschema
+import pytest
+from drill_world import BACKUP, CONFIRM, TEMPORARY, Crash, DrillWorld, reported
+from world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
+
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.change.rules.hold import Hold
+from hsmctl.cli.commands.help import SCHEMAS
+from hsmctl.cluster.rules.creation_checks import Quota
+from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
+
+BEFORE_CREATION, BEFORE_COMPARISON = 4, 22
+"""Moments of a crash."""
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = DrillWorld(tmp_path)
+    assert made.sign().code == 0
+    return made
+
+
+def crashed(world, moment):
+    """The id of a drill that crashed."""
+    world.journal.moments_left = moment
+    with pytest.raises(Crash):
+        world.drill()
+    (operation,) = world.open_operations()
+    return operation
+
+
+@pytest.mark.parametrize(("own_file", "hsms"), [(True, 1), (False, 2)])
+def test_a_good_backup_passes_with_both_kinds_of_cloudhsm_cli(world, own_file, hsms):
+    world.recovery.own_file = own_file
+    ran = world.drill("-o", "json")
+    assert ran.document["data"]["says"] == "5 keys seen as crypto_user and 3 users came back (reported)"
+    assert (ran.code, world.plane.bought, world.left()) == (0, 1 + hsms, set())
+    jsonschema.validate(ran.document, json.loads((SCHEMAS / "backup.drill@1.json").read_text()))
+
+
+def test_the_cost_is_shown_before_the_confirmation(world):
+    ran = world.run("backup", "drill", context=replace(lab_context(), price_per_hour=Decimal("1.5")))
+    assert "cost: 1 HSM for about 15 min, at 1.50 USD per hour" in ran.err
+    assert (ran.code, world.plane.bought) == (2, 0)
+
+
+def test_the_role_allows_every_call_of_the_plan(world):
+    needed = world.drill("--dry-run", "-o", "json").document["data"]["permissions"]
+    assert set(needed) <= {action for each in policy(PolicyRole.DRILL, PolicyScope()) for action in each.actions}
+
+
+@pytest.mark.parametrize(
+    ("source", "peer"),
+    [("i-01", "10.0.0.9/32"), ("10.1.2.3", "10.1.2.3/32"), ("10.4.0.0/24", "10.4.0.0/24"), ("", "sg-0a1b2c3d")],
+)
+def test_only_the_client_host_is_allowed_in(world, source, peer):
+    world.recovery.instances["i-01"] = REGION
+    context = replace(lab_context(), clients=(ClientEntry(name="app1", host="app1", source=source),))
+    world.run("backup", "drill", *CONFIRM, context=context)
+    assert world.recovery.admitted == {TEMPORARY: [peer]}
+
+
+def test_every_difference_is_named(world):
+    changed = reported(2, check_value="0xffffff"), reported(3, attributes={"extractable": True})
+    world.backup.keys = (*changed, reported(4), reported(5))
+    del world.backup.users[HSMS[0]]["admin"]
+    ran = world.drill()
+    assert ran.out.splitlines()[1:5] == [
+        "  ✖ user admin: missing in the backup",
+        "  ✖ secret-key kek-1 (0x01): missing in the backup",
+        "  ≠ secret-key kek-2 (0x02): different key value in the backup",
+        "  ~ secret-key kek-3 (0x03): extractable is true in the backup, not false",
+    ]
+    assert "the manifest is 4 h newer than the backup" in ran.out
+    assert (ran.code, world.left()) == (1, set())
+
+
+@pytest.mark.parametrize(
+    ("counts", "code", "says"),
+    [((9,), 0, "only by their number"), ((7,), 1, "2 in the backup, 4 in the manifest"), ((), 0, "not compared")],
+)
+def test_keys_of_other_users_are_counted(tmp_path, counts, code, says):
+    world = DrillWorld(tmp_path)
+    world.estate.keys = {**dict.fromkeys(HSMS, (9,)), "hsm-new00000000": counts}
+    world.sign()
+    ran = world.drill()
+    assert (ran.code, says in ran.out) == (code, True)
+
+
+def test_a_backup_without_an_hsm_fails(world):
+    world.plane.full_zones = set(ZONES)
+    ran = world.drill()
+    assert "failed: AWS could not restore an HSM from it" in ran.out
+    assert (ran.code, world.left()) == (1, set())
+
+
+@pytest.mark.parametrize(("trouble", "says"), [("blocked", "disconnected"), ("misled", "it reports 3 HSMs, not 1")])
+def test_a_cluster_that_was_not_read_is_unknown_and_deleted(world, trouble, says):
+    setattr(world, trouble, True)
+    ran = world.drill()
+    assert (ran.code, says in ran.out, world.left()) == (3, True, set())
+
+
+def test_a_password_that_the_backup_refuses_is_tried_once(world):
+    users = world.backup.users[HSMS[0]]
+    users["crypto_user"] = replace(users["crypto_user"], password="an older one")
+    assert (world.drill().code, world.backup.attempts, world.left()) == (3, ["crypto_user"], set())
+
+
+def test_a_full_quota_is_refused_before_anything_is_bought(world):
+    world.recovery.hsm_quota = Quota(3, documented=False)
+    assert (world.drill().code, world.plane.bought) == (5, 0)
+
+
+def test_a_configuration_that_add_cluster_could_lose_is_not_changed(world):
+    world.recovery.own_file, world.clients.ids = False, ("",)
+    assert "its cluster has no id there" in world.drill().err
+    assert world.plane.bought == 0
+
+
+def test_deleting_goes_on_after_errors_of_aws(world):
+    world.plane.refusals = (Unreachable("cloudhsm:DeleteHsm"), Conflict("cloudhsm:DeleteHsm refused"))
+    assert (world.drill().code, world.left()) == (0, set())
+
+
+def test_nothing_is_left_or_bought_twice_after_a_crash_at_any_moment(world):
+    signed = list(world.journal.written)
+    world.drill()
+    for moment in range(2, 2 * (len(world.journal.written) - len(signed))):
+        again = DrillWorld(world.folder)
+        again.journal.written, again.journal.moments_left = list(signed), moment
+        with suppress(Crash):
+            again.drill()
+        code = again.run("operation", "resume", again.journal.written[1]["operation"], *CONFIRM).code
+        results = [each["result"].verdict for each in again.journal.written if "result" in each]
+        assert (code, results, again.plane.bought, again.left()) == (0, ["passed"], 2, set()), moment
+
+
+def test_a_resumed_drill_that_fails_exits_with_1(world):
+    world.backup.keys = world.backup.keys[1:]
+    ran = world.run("operation", "resume", crashed(world, BEFORE_COMPARISON), *CONFIRM)
+    assert "kek-1 (0x01): missing in the backup" in ran.err
+    assert (ran.code, world.left(), world.open_operations()) == (1, set(), [])
+
+
+def test_a_cluster_that_somebody_else_restored_meanwhile_stays(world):
+    operation = crashed(world, BEFORE_CREATION)
+    options = {"hsm_type": "hsm2m.medium", "subnets": ["subnet-a"], "mode": "FIPS", "source_backup": BACKUP}
+    other = world.plane.create_cluster(tags={}, **options)
+    assert (world.run("operation", "resume", operation, *CONFIRM).code, world.left()) == (0, {other.cluster_id})
+
+
+@pytest.mark.parametrize(
+    ("change", "says"),
+    [
+        (lambda world: world.plane.held[TEMPORARY].tags.clear(), "its tag hsmctl:drill is not"),
+        (lambda world: world.plane.held[TEMPORARY].subnets.update(b="subnet-b"), "several subnets"),
+        (lambda world: setattr(world.plane, "region", "eu-west-1"), f"add --region {REGION}"),
+        (
+            lambda world: world.estate.held.update(
+                {TEMPORARY: Hold(cluster_id=TEMPORARY, reason="needed", set_at=NOW, set_by="ops")}
+            ),
+            "on hold",
+        ),
+    ],
+)
+def test_in_doubt_the_cluster_stays_and_the_drill_is_open(world, change, says):
+    operation = crashed(world, BEFORE_COMPARISON)
+    change(world)
+    assert says in world.run("operation", "resume", operation, *CONFIRM).err
+    assert (len(world.plane.held[TEMPORARY].hsms), world.open_operations()) == (1, [operation])
+
+
+def test_the_last_backup_of_the_keys_stays(world):
+    operation = crashed(world, BEFORE_COMPARISON)
+    world.plane.backup_list = ()
+    assert "last copy of the keys" in world.run("operation", "resume", operation, *CONFIRM).err
+    assert [each.state for each in world.plane.backup_list] == ["ready"]
+
+
+def test_an_open_drill_is_reported_and_prevents_another(world):
+    resume = f"hsmctl operation resume {crashed(world, BEFORE_COMPARISON)}"
+    assert f"1 {resume}" in world.run("recovery", "report").out
+    assert resume in world.drill().err
+    assert resume in world.run("recovery", "clean").err
+
+
+def test_clean_deletes_only_a_temporary_cluster_also_without_its_journal(world):
+    crashed(world, BEFORE_COMPARISON)
+    world.journal.written.clear()
+    assert f"1 hsmctl recovery clean {TEMPORARY}" in world.run("recovery", "report").out
+    assert world.run("recovery", "clean", CLUSTER, *CONFIRM).code == 5
+    assert (world.run("recovery", "clean", "--confirm", TEMPORARY[-6:]).code, world.left()) == (0, set())

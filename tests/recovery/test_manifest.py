@@ -1,0 +1,76 @@
+"""Only a healthy cluster gets a manifest, only an unchanged one is used, and keys are paired one by one."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from drill_world import DrillWorld, reported
+from world import CLUSTER, HSMS, NOW, lab_context
+
+from hsmctl.base.errors import Denied
+from hsmctl.recovery.rules.manifest import differences, key_entries
+
+POINT = "04" + "ab" * 64
+
+
+@pytest.mark.parametrize(
+    "spoil",
+    [
+        lambda world: world.consoles.cluster.connected.remove(HSMS[1]),
+        lambda world: world.consoles.cluster.users[HSMS[1]].pop("admin"),
+        lambda world: setattr(world.consoles.cluster, "keys", (reported(1, coverage="inconsistent"),)),
+        lambda world: setattr(world.estate, "keys_error", Denied("cloudwatch:GetMetricData denied")),
+    ],
+)
+def test_a_cluster_that_was_not_seen_healthy_gets_no_manifest(tmp_path, spoil):
+    world = DrillWorld(tmp_path)
+    spoil(world)
+    assert "was not seen to be healthy" in world.sign().err
+    assert f"no manifest of {CLUSTER}" in world.drill().err
+
+
+def test_a_manifest_needs_its_signer_its_user_and_its_bytes(tmp_path):
+    file, elsewhere = tmp_path / "manifest.json", DrillWorld(tmp_path / "other")
+    DrillWorld(tmp_path).sign("--out", file)
+    words = ("backup", "drill", "--dry-run", "--manifest", file, "--signer", f"{file}.pem")
+    assert elsewhere.run(*words).code == elsewhere.run("posture", "verify", file).code == 0
+    assert "the journal does not know the key" in elsewhere.run(*words[:-2]).err
+    assert "another crypto user" in elsewhere.run(*words, context=replace(lab_context(), user="bob")).err
+    file.write_text(file.read_text().replace("kek-1", "kek-9"))
+    assert "it was changed" in elsewhere.run(*words).err
+
+
+def test_the_last_manifest_before_the_backup_is_chosen(tmp_path):
+    world = DrillWorld(tmp_path)
+    first = world.sign("-o", "name").out.strip()
+    world.clock.sleep(100)
+    second = world.sign("-o", "name").out.strip()
+    nearest = world.hsmctl(folder=tmp_path).recovery.manifests.nearest
+    assert [str(nearest(CLUSTER, NOW + timedelta(seconds=at))) for at in (-1, 99, 100)] == [first, first, second]
+
+
+@pytest.mark.parametrize(
+    ("then", "now", "found"),
+    [
+        ([reported(1, label="a"), reported(2, label="a")], [reported(2, label="a")], ["missing 0x01"]),
+        ([reported(1), reported(1, reference="0x09")], [reported(1)], ["missing 0x09"]),
+        ([reported(1)], [reported(1, reference="0x09")], []),
+        ([reported(1)], [reported(2, label="kek-1")], ["different 0x01"]),
+        ([reported(1)], [reported(1, label="old")], ["attributes 0x01"]),
+        ([reported(1, check_value="")], [reported(1, check_value="", reference="0x09")], ["missing 0x01"]),
+        (
+            [reported(1, attributes={"modulus": "0xaa"})],
+            [reported(1, attributes={"modulus": "0xbb"})],
+            ["different 0x01"],
+        ),
+        (
+            [reported(1, attributes={"ec-point": f"0x{POINT}", "id": ""})],
+            [reported(1, attributes={"ec-point": f"0x0441{POINT}", "id": "0x", "newer": True})],
+            [],
+        ),
+        ([reported(1, token=False)], [], []),
+    ],
+)
+def test_keys_are_paired_one_by_one(then, now, found):
+    seen, _ = differences(key_entries(then), key_entries(now))
+    assert [f"{each.mismatch} {each.reference}" for each in seen] == found

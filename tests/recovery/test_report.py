@@ -1,0 +1,98 @@
+"""The report names what is missing in order, and calls no region ready that it has not seen."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from drill_world import BACKUP, DrillWorld
+from world import CLUSTER, NOW, REGION, ZONES, FakeAws, FakePlane, hsm, three_hsms
+
+from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.errors import Unreachable
+from hsmctl.cluster.rules.creation_checks import Quota
+
+WEST = "eu-west-1"
+COPY = Backup(
+    backup_id="backup-copy", state=BackupState.READY, created=NOW, source_backup=BACKUP, source_cluster=CLUSTER
+)
+CLONE = replace(
+    three_hsms(),
+    cluster_id="cluster-clone",
+    source_backup_id=COPY.backup_id,
+    hsms=tuple(hsm(f"hsm-{place}", zone, f"10.9.{place}.1") for place, zone in enumerate(ZONES)),
+)
+
+
+class TwoRegions(FakeAws):
+    def __init__(self, plane):
+        super().__init__(plane)
+        self.west = FakePlane()
+        self.west.backup_list = ()
+
+    def regions(self):
+        return [REGION, WEST]
+
+    def plane_in(self, region, tries):
+        return self.west
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = DrillWorld(tmp_path)
+    made.aws = TwoRegions(made.plane)
+    return made
+
+
+def missing(world, *words):
+    data = world.run("recovery", "report", "-o", "json", *words).document["data"]
+    return {each["topic"]: each["level"] for each in data["home"] + data["standby"] if each["level"] != "ok"}
+
+
+def test_the_list_of_things_to_do_is_in_order_and_ends(world):
+    assert list(missing(world, "--to", WEST)) == ["manifest", "proof", "backup copy", "clone", "client hosts"]
+    world.sign()
+    world.drill()
+    assert missing(world) == {"backup copy": "bad"}
+    world.aws.west.backup_list = (COPY,)
+    assert missing(world) == {"clone": "warn", "client hosts": "warn"}
+    world.aws.west.held[CLONE.cluster_id] = CLONE
+    assert missing(world) == {"client hosts": "warn"}
+    world.clients.ids, world.clients.hosts["app2"] = (CLONE.cluster_id,), ("10.9.0.1",)
+    assert world.run("recovery", "report", "-o", "nagios").code == 0
+    world.clock.sleep(timedelta(days=91).total_seconds())
+    assert missing(world) == {"backup": "bad", "manifest": "warn", "proof": "bad"}
+
+
+def test_a_failed_backup_and_its_copy_count_until_it_passes(world):
+    older = Backup(backup_id="backup-older", state=BackupState.READY, cluster_id=CLUSTER, created=NOW - timedelta(1))
+    world.plane.backup_list += (older,)
+    world.aws.west.backup_list = (COPY,)
+    world.sign()
+    world.plane.full_zones = set(ZONES)
+    assert "hsmctl backup drill --backup backup-older" in world.drill().out
+    world.plane.full_zones = set()
+    world.drill("--backup", "backup-older")
+    assert list(missing(world))[:2] == ["failed drill", "backup copy"]
+    world.drill()
+    assert "bad" not in missing(world).values()
+
+
+@pytest.mark.parametrize(("documented", "level"), [(False, "bad"), (True, "unknown")])
+def test_a_quota_must_allow_as_many_hsms(world, documented, level):
+    world.recovery.hsm_quota = Quota(2, documented)
+    assert missing(world, "--to", WEST)["HSM quota"] == level
+
+
+def test_a_region_that_does_not_answer_is_unknown(world):
+    world.aws.west.error = Unreachable(WEST, "no answer")
+    assert missing(world)["backup copy"] == "unknown"
+
+
+def test_the_own_region_cannot_take_over(world):
+    assert world.run("recovery", "report", "--to", REGION).code == 2
+
+
+def test_the_loss_of_the_region_says_what_the_other_one_has(world):
+    world.aws.west.backup_list = (COPY,)
+    ran = world.run("cluster", "what-if", "--region", REGION)
+    assert (ran.code, f"backup-copy in {WEST}" in ran.out, "none left" in ran.out) == (1, True, True)
