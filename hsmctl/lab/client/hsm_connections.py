@@ -79,6 +79,8 @@ class ClusterConnections:
         self.hsms = [line for line in tried if line]
         self.challenges: dict[str, str] = {}
         """The challenge of each HSM, by its address."""
+        self.last_listing: tuple[object, dict[str, Any]] = (None, {})
+        """What the last `key list` depended on, and the keys it found; used for its further pages."""
         self._check_reached()
 
     def ask_all(self, op: str, **args: object) -> list[dict[str, Any]]:
@@ -113,18 +115,18 @@ class ClusterConnections:
         self._check_reached()
         return [answer for answer in answers if answer is not None]
 
-    def grouped(self, op: str) -> list[list[HsmClient]]:
-        """The HSMs, in groups that give the same answer to an operation.
+    def grouped(self, op: str, **args: object) -> dict[str, list[HsmClient]]:
+        """The HSMs by their answer to an operation.
 
         Raises:
             CommandError: an HSM refuses.
             SetupError: all HSMs are disconnected.
         """
-        answers = self.ask_all(op)
+        answers = self.ask_all(op, **args)
         groups: dict[str, list[HsmClient]] = {}
         for line, answer in zip(self.hsms, answers, strict=True):
             groups.setdefault(str(answer), []).append(line)
-        return list(groups.values())
+        return groups
 
     def stream_from(self, line: HsmClient, op: str, **args: object) -> Iterator[dict[str, Any]]:
         """Run an operation on one HSM and yield the parts of its answer.

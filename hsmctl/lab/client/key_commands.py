@@ -15,7 +15,7 @@ from typing import Any
 
 from hsmctl.lab.client.answer import CommandError, Data
 from hsmctl.lab.client.command_parser import ParsedCommand
-from hsmctl.lab.client.hsm_connections import ClusterConnections, common_value, coverage
+from hsmctl.lab.client.hsm_connections import ClusterConnections, HsmClient, common_value, coverage
 from hsmctl.lab.client.session import ToolSession
 
 PAGE = 10
@@ -25,17 +25,23 @@ Said = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it."""
 Found = dict[str, Said]
 """Entries by key-reference."""
+Groups = Mapping[str, Sequence[HsmClient]]
+"""The HSMs by the digest of their keys."""
 
 
 def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     """List one page of the matching keys."""
     cluster = session.connect_logged_in(asked)
     check_availability(session, cluster)
-    found, start = find_keys(cluster, asked.many("filter")), _number(asked, "starting-token", 0)
+    start, login_of = _number(asked, "starting-token", 0), session.login_of(cluster)
+    groups, filters = cluster.grouped("key digest", continued=start > 0), asked.many("filter")
+    if not start or cluster.last_listing[0] != (groups, filters, login_of):
+        cluster.last_listing = (groups, filters, login_of), find_keys(cluster, filters, groups)
+    found = cluster.last_listing[1]
     chosen = list(found)[start : start + _number(asked, "max-items", PAGE)]
-    login_of = session.login_of(cluster)
     verbose = asked.typed("verbose") and login_of is not None and login_of.role != "admin"
-    shown = collect_keys(cluster, full=True, references=chosen) if verbose and chosen else found
+    shown = collect_keys(cluster, groups, full=True, references=chosen) if verbose and chosen else found
+    chosen = [reference for reference in chosen if reference in shown]  # the others were deleted meanwhile
     page = [key_entry(reference, shown[reference], len(cluster.hsms), full=verbose) for reference in chosen]
     following = start + len(page)
     return {
@@ -109,14 +115,14 @@ def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
     }
 
 
-def find_keys(cluster: ClusterConnections, filters: Sequence[str]) -> Found:
+def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Groups | None = None) -> Found:
     """The keys that match all filters, sorted by reference.
 
     Raises:
         CommandError: a filter is not valid.
     """
     wanted = [_filter(each) for each in filters]
-    found = collect_keys(cluster, full=any(name not in ("key-reference", "label") for name, _ in wanted))
+    found = collect_keys(cluster, groups, full=any(name not in ("key-reference", "label") for name, _ in wanted))
     return {
         reference: said
         for reference, said in sorted(found.items())
@@ -124,10 +130,12 @@ def find_keys(cluster: ClusterConnections, filters: Sequence[str]) -> Found:
     }
 
 
-def collect_keys(cluster: ClusterConnections, *, full: bool, references: Sequence[str] | None = None) -> Found:
+def collect_keys(
+    cluster: ClusterConnections, groups: Groups | None = None, *, full: bool, references: Sequence[str] | None = None
+) -> Found:
     """The entries of every HSM for all keys, or for the given references. HSMs with the same keys are asked once."""
     found: Found = {}
-    for line, *others in cluster.grouped("key digest"):
+    for line, *others in (groups or cluster.grouped("key digest")).values():
         for batch in cluster.stream_from(line, "key list", full=full, references=references):
             for key in batch["keys"]:
                 found.setdefault(key["reference"], []).extend([key] * (1 + len(others)))
@@ -148,9 +156,7 @@ def only_key(found: Found) -> tuple[str, Said]:
 
 def key_entry(reference: str, said: Said, of: int, *, full: bool) -> dict[str, object]:
     """A key in the printed format."""
-    different = tuple({id(each): each["attributes"] for each in said}.values())
-    names = dict.fromkeys(name for each in different for name in each)
-    attributes = {name: common_value([each.get(name) for each in different]) for name in names}
+    attributes = _common_attributes(said)
     if not full:
         return {"key-reference": reference, "attributes": attributes}
     return {"key-reference": reference, "key-info": _key_info(said, of), "attributes": attributes}
@@ -220,6 +226,14 @@ def _matches(reference: str, attributes: Mapping[str, Any], name: str, value: st
         return int(reference, 16) == int(value, 16) if value.startswith("0x") else False
     known = attributes.get(name)
     return (str(known).lower() if isinstance(known, bool) else str(known)) == value
+
+
+def _common_attributes(said: Said) -> Mapping[str, object]:
+    different: list[Mapping[str, object]] = list({id(each): each["attributes"] for each in said}.values())
+    if len(different) == 1:
+        return different[0]
+    names = dict.fromkeys(name for each in different for name in each)
+    return {name: common_value([each.get(name) for each in different]) for name in names}
 
 
 def _key_info(said: Said, of: int) -> dict[str, object]:

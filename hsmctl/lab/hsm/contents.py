@@ -6,6 +6,7 @@ A running HSM makes the copy itself; otherwise its folder is read.
 from __future__ import annotations
 
 import logging
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -20,6 +21,8 @@ from hsmctl.lab.hsm.softhsm import copy_tokens
 _ANSWER_SECONDS = 10.0
 _BACKUP_SECONDS = 3.0
 """Shorter, because the emulated service answers no other request meanwhile."""
+_FILE_SECONDS = 0.0005
+"""Added to these time limits for each file of the tokens."""
 
 _log = logging.getLogger(__name__)
 
@@ -75,6 +78,7 @@ class Contents:
         """
         source = self._lab.node(origin)
         if process := self._running(origin):
+            seconds += _FILE_SECONDS * sum(len(files) for _, _, files in os.walk(source.tokens))
             process.call("snapshot", seconds, destination=str(destination.path))
         else:
             copy_tokens(source.tokens, destination.tokens)

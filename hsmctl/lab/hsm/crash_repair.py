@@ -81,7 +81,7 @@ def _quarantine_incomplete(token: Path, quarantine: Path) -> Iterator[str]:
 
 def _delete_leftovers(token: Path) -> Iterator[str]:
     """Delete lock files without an object, and incomplete temporary files."""
-    names = file_names(token)
+    names = set(file_names(token))
     for name in sorted(names):
         stem, _, suffix = name.rpartition(".")
         if suffix == "new" or (suffix == "lock" and f"{stem}.object" not in names):

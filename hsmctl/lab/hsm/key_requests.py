@@ -38,18 +38,18 @@ _FIXED = (
 def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterator[Mapping[str, object]]:
     """List the keys visible to the logged-in user, in batches, with the label only or all attributes."""
     with hsm.node.lock:
-        keys = list(hsm.node.keyring.visible(_whose(client)))
-    wanted = set(args["references"]) if args.get("references") is not None else None
-    chosen = [key for key in keys if wanted is None or key.reference in wanted]
+        keys = hsm.node.listing.by_reference(_whose(client))
+    wanted = keys if args.get("references") is None else args["references"]
+    chosen = [keys[reference] for reference in wanted if reference in keys]
     for start in range(0, len(chosen), BATCH):
         yield {"keys": [_shown(hsm, key, full=bool(args.get("full"))) for key in chosen[start : start + BATCH]]}
     yield {"keys": []}
 
 
-def _digest(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _digest(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
     """A digest of the stored keys, by which a client finds HSMs that list the same ones."""
     with hsm.node.lock:
-        return {"digest": hsm.node.keyring.digest()}
+        return {"digest": hsm.node.listing.digest(continued=bool(args.get("continued")))}
 
 
 def _whose(client: ClientLogin) -> str | None:

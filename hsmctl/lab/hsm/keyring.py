@@ -7,10 +7,7 @@ repeats them on the others (user guide, manage-key-sync).
 
 from __future__ import annotations
 
-import hashlib
-import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -38,7 +35,7 @@ from hsmctl.lab.hsm.object_file import (
     number_attribute,
 )
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import object_files, read_object, remove_object, write_object
+from hsmctl.lab.hsm.softhsm import change_times, read_object, remove_object, write_object
 
 _OWNER = 0xC8534841
 """A vendor-defined attribute of shared copies: the name of the owner."""
@@ -84,40 +81,23 @@ class Keyring:
     def __init__(self, tokens: Path, record: Callable[[], NodeRecord]) -> None:
         self._tokens = tokens
         self._record = record
-        self._seen: dict[Path, _Seen] = {}
-        self._digests: dict[str, tuple[int, bytes]] = {}
-        """The time of change and the digest of each object file."""
+        self._seen: dict[str, _Seen] = {}
 
     @property
     def token_key(self) -> bytes:
         """The key that encrypts private objects."""
         return bytes.fromhex(self._record().token_key)
 
+    @property
+    def users(self) -> tuple[str, ...]:
+        """The crypto users that have a token."""
+        return tuple(self._record().tokens)
+
     def visible(self, user: str | None) -> Iterator[HsmKey]:
         """The keys that a crypto user can see: its own, shared and public ones. All keys if None."""
         for key in self._all():
             if user is None or key.public or user in (key.owner, *key.sharers):
                 yield key
-
-    def digest(self) -> str:
-        """A digest of all object files. HSMs with the same digest list the same keys, so a client asks one of them."""
-        whole = hashlib.sha256(self.token_key)
-        for user in self._record().tokens:
-            names = set(object_files(self._tokens / user))
-            with os.scandir(self._tokens / user) as entries:
-                found = sorted(self._file_digest(entry) for entry in entries if entry.name in names)
-            whole.update(user.encode() + b"".join(found))
-        return whole.hexdigest()
-
-    def _file_digest(self, entry: os.DirEntry[str]) -> bytes:
-        """The digest of a file and its name. The file is read again only after a change; empty if it is removed."""
-        with suppress(FileNotFoundError):
-            changed, seen = entry.stat().st_mtime_ns, self._digests.get(entry.path)
-            if seen is None or seen[0] != changed:
-                content = entry.name.encode() + Path(entry.path).read_bytes()
-                seen = self._digests[entry.path] = changed, hashlib.sha256(content).digest()
-            return seen[1]
-        return b""
 
     def find(self, reference: str, user: str | None) -> HsmKey:
         """The visible key with this reference.
@@ -219,7 +199,7 @@ class Keyring:
     def _all(self) -> Iterator[HsmKey]:
         owners: dict[str, tuple[str, StoredObject]] = {}
         sharers: dict[str, list[str]] = {}
-        for user in self._record().tokens:
+        for user in self.users:
             for name, stored in self._objects(user):
                 if _OWNER in stored.attributes:
                     sharers.setdefault(name, []).append(user)
@@ -231,15 +211,13 @@ class Keyring:
     def _objects(self, user: str) -> Iterator[tuple[str, StoredObject]]:
         """The objects in a user's token; files are read again only after a change."""
         token = self._tokens / user
-        for name in object_files(token):
-            path = token / name
-            try:
-                changed = path.stat().st_mtime_ns
-                seen = self._seen.get(path)
-                if seen is None or seen.changed != changed:
+        for name, changed in change_times(token):
+            seen = self._seen.get(path := f"{user}/{name}")
+            if seen is None or seen.changed != changed:
+                try:
                     seen = self._seen[path] = _Seen(changed, read_object(token, name))
-            except (FileNotFoundError, IncompleteObject):
-                continue  # removed, or not complete yet
+                except (FileNotFoundError, IncompleteObject):
+                    continue  # removed, or not complete yet
             yield name, seen.stored
 
 

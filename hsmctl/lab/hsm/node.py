@@ -16,6 +16,7 @@ from hsmctl.lab.folder import NodeFolder, copy_administration
 from hsmctl.lab.folder_owner import lock_file
 from hsmctl.lab.hsm.administration import LOGIN_FAILED, Administration, ClientLogin, OpenConnection
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
+from hsmctl.lab.hsm.key_listing import KeyListing
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock
@@ -59,6 +60,7 @@ class Node:
         self._replicated = 0
         self.keyring = Keyring(folder.tokens, lambda: self.record)
         """Its keys, read from their files; use it only with the lock held."""
+        self.listing = KeyListing(folder.tokens, self.keyring)
         self.administration = Administration(self)
 
     def start(self) -> None:

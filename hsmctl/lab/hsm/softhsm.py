@@ -81,17 +81,23 @@ def make_token(folder: Path, data: bytes) -> None:
     _write(folder / TOKEN_OBJECT, data)
 
 
-def file_names(token: Path) -> set[str]:
+def file_names(token: Path) -> list[str]:
     """The names of all files of a token."""
-    return set(os.listdir(token))  # noqa: PTH208 - a Path for each of thousands of files is slow
+    return os.listdir(token)  # noqa: PTH208 - a Path for each of thousands of files is slow
 
 
 def object_files(folder: Path) -> Iterator[str]:
     """The names of all object files of a token, including incomplete ones, without `token.object`."""
-    with os.scandir(folder) as entries:
-        for entry in entries:
-            if entry.name.endswith(".object") and entry.name != TOKEN_OBJECT:
-                yield entry.name
+    return (name for name in file_names(folder) if name.endswith(".object") and name != TOKEN_OBJECT)
+
+
+def change_times(token: Path) -> Iterator[tuple[str, int]]:
+    """The object files of a token, each with the time of its last change."""
+    for name in object_files(token):
+        try:
+            yield name, os.stat(f"{token}/{name}").st_mtime_ns  # noqa: PTH116 - as in file_names
+        except FileNotFoundError:
+            continue
 
 
 def read_file(token: Path, name: str) -> bytes:
@@ -111,7 +117,7 @@ def copy_tokens(source: Path, target: Path) -> None:
 
 def add_lock_files(token: Path) -> None:
     """Create the missing lock files of a token and its objects."""
-    names = file_names(token)
+    names = set(file_names(token))
     for name in {f"{name.removesuffix('.object')}.lock" for name in names if name.endswith(".object")} - names:
         _write(f"{token}/{name}", b"")
 

@@ -6,17 +6,19 @@ import os
 from pathlib import Path
 from types import SimpleNamespace
 
+from hsmctl.lab.hsm.key_listing import KeyListing
 from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.softhsm import remove_object
 
 FILES = {"a.object": b"one", "b.object": b"two"}
 
 
-def keyring(folder: Path, files: dict[str, bytes], token_key: str = "00ff") -> Keyring:
+def keyring(folder: Path, files: dict[str, bytes], token_key: str = "00ff") -> KeyListing:
     """An HSM with these files in the token of one user."""
     (folder / "alice").mkdir(parents=True, exist_ok=True)
-    for name, content in files.items():
+    for name, content in {"generation": bytes(8), **files}.items():
         (folder / "alice" / name).write_bytes(content)
-    return Keyring(folder, lambda: SimpleNamespace(tokens=["alice"], token_key=token_key))
+    return KeyListing(folder, Keyring(folder, lambda: SimpleNamespace(tokens=["alice"], token_key=token_key)))
 
 
 def test_the_same_keys_have_the_same_digest(tmp_path: Path) -> None:
@@ -41,6 +43,14 @@ def test_any_difference_is_seen(tmp_path: Path) -> None:
         )
     }
     assert len(seen) == 5
+
+
+def test_a_key_that_is_deleted_between_two_pages_is_noticed(tmp_path: Path) -> None:
+    held = keyring(tmp_path, FILES)
+    before = held.digest()
+    assert held.digest(continued=True) == before
+    remove_object(tmp_path / "alice", "a.object")
+    assert held.digest(continued=True) != before
 
 
 def test_a_changed_file_is_read_again(tmp_path: Path) -> None:
