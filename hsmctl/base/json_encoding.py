@@ -7,14 +7,22 @@ frequent types are checked first, and the fields of a class are looked up once.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import UTC, datetime
 from enum import Enum, IntEnum
 from functools import cache
 from json.encoder import encode_basestring_ascii
+from typing import Any
 
 _AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
+_CONSTANTS = {None: "null", True: "true", False: "false"}
+_SCALARS: Mapping[type, Callable[[Any], str]] = {
+    str: encode_basestring_ascii,
+    int: str,
+    bool: _CONSTANTS.__getitem__,
+    type(None): _CONSTANTS.__getitem__,
+}
 
 
 def encoded(value: object) -> object:
@@ -59,12 +67,12 @@ def _field_names(kind: type) -> tuple[str, ...] | None:
 
 def indented(value: object, newline: str = "\n") -> str:
     """The JSON text of an encoded value, indented by two spaces: same as json.dumps, in half the time."""
+    if write := _SCALARS.get(type(value)):
+        return write(value)
     inner = newline + "  "
-    if type(value) is str:
-        return encode_basestring_ascii(value)
     if isinstance(value, dict) and value:
         rows = [f"{encode_basestring_ascii(name)}: {indented(each, inner)}" for name, each in value.items()]
         return f"{{{inner}{f',{inner}'.join(rows)}{newline}}}"
-    if isinstance(value, list) and value:
-        return f"[{inner}{f',{inner}'.join([indented(each, inner) for each in value])}{newline}]"
+    if isinstance(value, list):
+        return f"[{inner}{f',{inner}'.join([indented(each, inner) for each in value])}{newline}]" if value else "[]"
     return json.dumps(value)

@@ -114,7 +114,7 @@ class Noun(click.Group):
 
     def list_commands(self, ctx: click.Context | None) -> list[str]:  # noqa: ARG002 - click's signature
         """The names of the verbs, as declared."""
-        return [*self.commands, *(name for name in self._later if name not in self.commands)]
+        return [*(name for name in self.commands if name not in self._later), *self._later]
 
     def get_command(self, ctx: click.Context | None, cmd_name: str) -> Verb | Noun | None:
         """The verb, imported if necessary; None if there is no such verb."""

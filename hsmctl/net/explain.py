@@ -15,6 +15,7 @@ from hsmctl.net.rules.explain import Question
 from hsmctl.net.rules.explain import explain as explain_client
 from hsmctl.net.rules.finding import NetVerdict, PairResult
 from hsmctl.net.rules.json_row import Row, malformed, row_of
+from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
 DEFAULT_PORT = 2223
@@ -80,12 +81,13 @@ def load(document: object) -> Inquiry:
 
 def explain(inquiry: Inquiry) -> NetReport:
     """The answers to an inquiry."""
+    known = OpenPaths(inquiry.snapshot)
     pairs = tuple(
         pair
         for client in inquiry.clients
         for hsm in inquiry.hsms
         for family in _families(client, inquiry.families)
-        for pair in _explain_hsm(inquiry, client, hsm, family)
+        for pair in _explain_hsm(inquiry, client, hsm, family, known)
     )
     client, asked = inquiry.clients[0], inquiry.asked
     single = _explain_hsm(inquiry, client, asked, _families(client, inquiry.families)[0])[0] if asked else None
@@ -100,9 +102,11 @@ def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
     return snapshot if snapshot.account else replace(snapshot, account=next(owners, ""))
 
 
-def _explain_hsm(inquiry: Inquiry, client: Client, hsm: Hsm, family: int) -> tuple[PairResult, ...]:
+def _explain_hsm(
+    inquiry: Inquiry, client: Client, hsm: Hsm, family: int, known: OpenPaths | None = None
+) -> tuple[PairResult, ...]:
     question = Question(hsm=hsm, ports=inquiry.ports, family=family, group_id=inquiry.group_id)
-    return explain_client(inquiry.snapshot, client, question)
+    return explain_client(inquiry.snapshot, client, question, known)
 
 
 def _families(client: Client, families: tuple[int, ...]) -> tuple[int, ...]:

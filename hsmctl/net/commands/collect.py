@@ -173,3 +173,5 @@ def _holes(document: NetCollected, page: Page) -> list[str]:
 COLLECT: View[NetCollected] = View(
     schema="net.collect@1", document=NetCollected, lines=_lines, names=lambda document: [document.file]
 )
+
+verbs = (collect,)

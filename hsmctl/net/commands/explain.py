@@ -161,3 +161,5 @@ EXPLAIN: View[NetExplained] = View(
     items=lambda document: document.pairs,
     check=_check,
 )
+
+verbs = (explain,)

@@ -230,3 +230,5 @@ EXPOSURE: View[NetExposure] = View(
     items=lambda document: document.sources,
     check=_check,
 )
+
+verbs = (exposure,)

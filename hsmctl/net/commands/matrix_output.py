@@ -66,7 +66,7 @@ def _matrix_rows(rows: Sequence[PairRow]) -> list[_MatrixRow]:
     cells: dict[tuple[str, int, int], dict[str, str]] = {}
     for row in rows:
         line = cells.setdefault((row.called, row.family, row.port), {})
-        line[row.hsm] = worst([row.verdict, *([line[row.hsm]] if row.hsm in line else [])])
+        line[row.hsm] = worst([row.verdict, line[row.hsm]]) if row.hsm in line else row.verdict
     ports: dict[tuple[str, int, tuple[tuple[str, str], ...]], list[int]] = {}
     for (client, family, port), line in cells.items():
         ports.setdefault((client, family, tuple(line.items())), []).append(port)

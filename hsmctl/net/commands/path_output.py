@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 from hsmctl.base.marks import REACHES, Mark
 from hsmctl.base.text_format import counted, shortened
@@ -93,6 +94,7 @@ def pair_row(pair: PairResult, name: str | None = None) -> PairRow:
     )
 
 
+@lru_cache(maxsize=4096)
 def finding_row(finding: NetFinding) -> NetFindingRow:
     """Convert the finding for output."""
     return NetFindingRow(
@@ -179,7 +181,9 @@ def _finding(found: NetFindingRow, columns: int) -> Iterator[str]:
         yield f"   fix  {found.fix}"
 
 
+@lru_cache(maxsize=4096)
 def _hop_row(hop: Hop) -> HopRow:
+    """Convert the hop for output; most pairs have the same hops and share their rows."""
     return HopRow(
         kind=hop.kind.value,
         id=hop.id,

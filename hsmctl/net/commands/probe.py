@@ -195,3 +195,6 @@ def _with_codes(sentence: str, codes: Sequence[str], result: ProbeResult | None)
     spare = result and result.answer is ProbeAnswer.REFUSED and result.target.port != PORTS[0]
     more = [*codes, *([f"Client SDK 5 needs only port {PORTS[0]}"] if spare else [])]
     return f"{sentence} ({', '.join(more)})" if more else sentence
+
+
+verbs = (probe,)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import NamedTuple
 
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, NetFinding, aws_command, make_finding
@@ -67,8 +68,7 @@ class Acl:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class AllowedPorts:
+class AllowedPorts(NamedTuple):
     """What an ACL does with a range of ports."""
 
     allowed: tuple[PortRange, ...]
@@ -76,8 +76,7 @@ class AllowedPorts:
     """Number of the rule that denies the most ports."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Crossing:
+class Crossing(NamedTuple):
     """A packet that enters or leaves a subnet, or one of several subnets that a transit gateway may use."""
 
     subnets: tuple[tuple[str, Acl], ...]
@@ -121,6 +120,7 @@ def allowed_ports(acl: Acl, *, egress: bool, remote: Address, span: PortRange) -
     return AllowedPorts(union(allowed), max(denied, key=denied.__getitem__))
 
 
+@lru_cache(maxsize=16384)
 def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) -> NetFinding | None:
     """A finding if the ACL denies some or all of these ports, else None.
 

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from functools import lru_cache
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
@@ -22,8 +21,7 @@ class TooFragmentedError(ValueError):
     """A range would have to be split into too many parts."""
 
 
-@dataclass(frozen=True, slots=True)
-class Address:
+class Address(NamedTuple):
     """One IP address."""
 
     family: int
@@ -47,8 +45,7 @@ class Address:
         return str(_ip(self.family, self.value))
 
 
-@dataclass(frozen=True, slots=True)
-class Cidr:
+class Cidr(NamedTuple):
     """A prefix: the addresses that share the first `bits` bits with `first`."""
 
     family: int

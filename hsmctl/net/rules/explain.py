@@ -13,17 +13,18 @@ finding names the IAM action that would read it; it never counts as reachable or
 the input is a snapshot. Findings also say what a snapshot cannot show, such as what a firewall appliance or the
 customer's own routers do.
 
-Each module has the rules for one kind of AWS resource: `net_security_group`, `net_acl`, `net_route`,
-`net_peering`, `net_transit_gateway`, `net_vpn`, `net_direct_connect`. `net_walk` and `net_transit` follow packets.
+Each module has the rules for one kind of AWS resource: `security_group`, `acl`, `route`, `peering`,
+`transit_gateway`, `vpn`, `direct_connect`. `vpc_path` and `transit_path` follow packets.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm
-from hsmctl.net.rules.acl import ephemeral_ports
+from hsmctl.net.rules.acl import PortRange, ephemeral_ports
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
 from hsmctl.net.rules.endpoint import Client, Endpoint
 from hsmctl.net.rules.finding import (
@@ -39,6 +40,7 @@ from hsmctl.net.rules.finding import (
 )
 from hsmctl.net.rules.finding_code import FindingCode, NetSeverity
 from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
+from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
 from hsmctl.net.rules.security_group import Opening, check_opening, check_stale_references
 from hsmctl.net.rules.snapshot import Snapshot
@@ -56,26 +58,38 @@ class Question:
     """The security group of the HSM's cluster, "" if unknown."""
 
 
-def explain(snapshot: Snapshot, client: Client, question: Question) -> tuple[PairResult, ...]:
-    """The answer for each port."""
+def explain(
+    snapshot: Snapshot, client: Client, question: Question, known: OpenPaths | None = None
+) -> tuple[PairResult, ...]:
+    """The answer for each port; `known` saves work if there are many questions about one snapshot."""
     if client.cidr is not None:
-        return _explain_range(snapshot, client, client.cidr, question)
-    there = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
-    here = locate_client(snapshot, client, question.family, there.endpoint)
-    ends = _Ends(client.name, here.findings, there.findings)
-    if here.endpoint is None or there.endpoint is None:
+        return _explain_range(snapshot, client, client.cidr, question, known)
+    hsm, hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
+    here, findings = locate_client(snapshot, client, question.family, hsm)
+    ends = _Ends(client.name, findings, hsm_findings)
+    if here is None or hsm is None:
         return tuple(_pair_result(question, port, ends) for port in question.ports)
-    forward, reply = _follow_both(snapshot, here.endpoint, there.endpoint)
-    remarks = tuple(path_remarks(here.endpoint, forward, reply))
-    back = tuple(reply.hops_for_ports(ephemeral_ports(platform_of(snapshot, client))))
+    replies = ephemeral_ports(platform_of(snapshot, client))
+    if known and not (findings or hsm_findings) and (pairs := known.find(here, hsm, (question.ports, replies))):
+        return pairs
+    pairs = _check_paths(*_follow_both(snapshot, here, hsm), question, ends, replies)
+    if known:
+        known.add(here, hsm, (question.ports, replies), pairs)
+    return pairs
+
+
+def _check_paths(
+    forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, replies: PortRange
+) -> tuple[PairResult, ...]:
+    remarks = tuple(path_remarks(forward.flow.source, forward, reply))
+    back = tuple(reply.hops_for_ports(replies))
     return tuple(
-        _pair_result(question, port, ends, tuple(_check_first_packet(snapshot, forward, port)), back, remarks)
+        _pair_result(question, port, ends, tuple(_check_first_packet(forward.snapshot, forward, port)), back, remarks)
         for port in question.ports
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Ends:
+class _Ends(NamedTuple):
     """Findings about the client and the HSM themselves."""
 
     client: str
@@ -135,7 +149,9 @@ def _pair_result(
     )
 
 
-def _explain_range(snapshot: Snapshot, client: Client, cidr: Cidr, question: Question) -> tuple[PairResult, ...]:
+def _explain_range(
+    snapshot: Snapshot, client: Client, cidr: Cidr, question: Question, known: OpenPaths | None
+) -> tuple[PairResult, ...]:
     """Split the range where rules or routes may differ, and check the first address of each part."""
     try:
         parts = split_range(cidr, snapshot.prefixes())
@@ -144,7 +160,7 @@ def _explain_range(snapshot: Snapshot, client: Client, cidr: Cidr, question: Que
         return tuple(_pair_result(question, port, ends) for port in question.ports)
     parts = tuple(part for part in parts if not snapshot.is_unused(part.address)) or parts
     asked = (replace(client, name=str(part), cidr=None, address=part.address) for part in parts)
-    answers = [explain(snapshot, one, question) for one in asked]
+    answers = [explain(snapshot, one, question, known) for one in asked]
     return tuple(merge_parts(client.name, dict(zip(parts, pairs, strict=True))) for pairs in zip(*answers, strict=True))
 
 
@@ -190,6 +206,8 @@ CAUSES: Mapping[FindingCode, frozenset[FindingCode]] = {
 
 def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
     """Findings of one direction with causes marked and moved before what they explain; others keep their order."""
+    if len(findings) < 2:
+        return tuple(findings)
     places: dict[int, int] = {}
     marked = list(findings)
     for place, consequence in enumerate(findings):

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from typing import NamedTuple
 
 from hsmctl.base.text_format import counted
 from hsmctl.net.rules.cidr import Cidr, collapse
@@ -90,8 +91,7 @@ class HopKind(StrEnum):
     DIRECT_CONNECT = "direct_connect"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Hop:
+class Hop(NamedTuple):
     """One hop of a path; its verdict is about this hop only."""
 
     kind: HopKind
@@ -102,8 +102,7 @@ class Hop:
     codes: tuple[FindingCode, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NetPath:
+class NetPath(NamedTuple):
     """One direction from sender to receiver; hops behind a blocked one are checked as if it let packets pass."""
 
     direction: Direction

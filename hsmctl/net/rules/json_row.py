@@ -7,8 +7,8 @@ which may be a secret. The caller decides what an absent value means.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import TypeVar
+from itertools import repeat
+from typing import NamedTuple, TypeVar
 
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
@@ -20,8 +20,7 @@ class IncompleteRow(UsageError):
     """A row lacks a member that is needed to judge it; the other rows of the answer can still be used."""
 
 
-@dataclass(frozen=True, slots=True)
-class Row:
+class Row(NamedTuple):
     """A JSON object and its place in the document."""
 
     value: Mapping[str, object]
@@ -33,7 +32,8 @@ class Row:
 
     def text(self, key: str) -> str:
         """The text under the key, "" if absent."""
-        return self._typed(key, str, "text") or ""
+        found = self.value.get(key, "")
+        return found if isinstance(found, str) else self._typed(key, str, "text") or ""
 
     def need(self, key: str) -> str:
         """The text under a key that must be present."""
@@ -121,7 +121,7 @@ def row_of(value: object, place: str) -> Row:
     Raises:
         UsageError: it is something else.
     """
-    if not isinstance(value, Mapping) or not all(isinstance(key, str) for key in value):
+    if not isinstance(value, (dict, Mapping)) or not all(map(isinstance, value, repeat(str))):
         raise malformed(place, f"it is {type(value).__name__}, not an object")
     return Row(value, place)
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.text_format import shell_word
@@ -14,8 +15,7 @@ from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.snapshot import Snapshot
 
 
-@dataclass(frozen=True, slots=True)
-class Located:
+class Located(NamedTuple):
     """One end of a connection, None if it was not found, with the findings about it."""
 
     endpoint: Endpoint | None

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
@@ -19,8 +20,7 @@ from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PacketFlow:
+class PacketFlow(NamedTuple):
     """The direction of a packet and its two ends."""
 
     direction: Direction

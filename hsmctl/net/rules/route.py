@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import NamedTuple
 
 from hsmctl.net.rules.cidr import Address, Cidr, PrefixMap
 from hsmctl.net.rules.json_row import Row, incomplete
@@ -99,8 +100,7 @@ def table_users(row: Row) -> tuple[str, ...]:
     return tuple(filter(None, users))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RouteChoice:
+class RouteChoice(NamedTuple):
     """The route that a packet takes, and the other candidates."""
 
     cidr: Cidr

@@ -23,6 +23,8 @@ _PRIVATE = frozenset({TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind
 
 def check_route_state(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
     """A route works only while it is active; EC2 does not explain its other state `filtered`."""
+    if choice.route.state == "active":
+        return
     route, words = choice.route, f"route {choice.cidr} -> {choice.route.target} of {table.id}"
     shown = (table.id, str(choice.cidr), route.target)
     if route.state == "blackhole":
@@ -32,7 +34,7 @@ def check_route_state(table: RouteTable, choice: RouteChoice, direction: Directi
         yield make_finding(
             FindingCode.RT_FILTERED, direction, f"{words} is filtered.", evidence=shown, fix=_describe_command(table)
         )
-    elif route.state != "active":
+    else:
         yield not_read("RouteTables", f"the state of {words}", direction)
 
 

@@ -8,7 +8,7 @@ AWS. Source: transit gateway guide, "How transit gateways work".
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import HopKind, NetFinding
@@ -34,8 +34,7 @@ from hsmctl.net.rules.transit_gateway import PEERINGS, TransitRoute, VpcAttachme
 _MIDDLEBOXES = frozenset({TargetKind.INTERFACE, TargetKind.ENDPOINT, TargetKind.NAT})
 
 
-@dataclass(frozen=True, slots=True)
-class _Entrance:
+class _Entrance(NamedTuple):
     """Where a packet came in: from a VPC in one of its zones, or from a site, which has neither."""
 
     near: VpcAttachment | None = None

@@ -1,30 +1,28 @@
 """Follow a packet through VPCs: out of a subnet, along the route that its table chooses, into the destination.
 
-There is one function for each type of route target. The findings are in `net_route_finding`. Gateways between VPCs and
-on-premises networks have their own modules: `net_peering`, `net_transit`, `net_hybrid`.
+There is one function for each type of route target. The findings are in `route_findings`. Gateways between VPCs and
+on-premises networks have their own modules: `peering`, `transit_path`, `on_premises`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, verdict_of
 from hsmctl.net.rules.missing_data import not_read, of_other_account
-from hsmctl.net.rules.on_premises import SiteGateway, no_candidate_path, site_gateways, why_no_route
+from hsmctl.net.rules.missing_route import UNKNOWN_TARGET, missing_route, missing_route_prefix, missing_route_target
+from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
-from hsmctl.net.rules.route import Route, RouteTable, TargetKind, choose_route, unread_lists
+from hsmctl.net.rules.route import Route, TargetKind, choose_route, unread_lists
 from hsmctl.net.rules.route_findings import (
-    RouteTarget,
     ambiguous_prefix_lists,
     check_route_state,
     core_network,
     encryption_enforced,
     local_route_captures,
     middlebox,
-    no_route,
     routing_loop,
     shadowed,
     source_dest_check,
@@ -34,7 +32,6 @@ from hsmctl.net.rules.route_findings import (
 )
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_gateway import PEERINGS
 from hsmctl.net.rules.transit_path import from_site, from_subnet
 
 
@@ -122,7 +119,7 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
     if choice is not None and choice.rival is not None:
         undecided.append(ambiguous_prefix_lists(table, choice.cidr, (choice.route, choice.rival), path.direction))
     if undecided or choice is None:
-        path.add_findings(*(undecided or _no_route(path, table, subnet)))
+        path.add_findings(*(undecided or missing_route(path, table, subnet)))
         _arrive(path)
         return
     path.add_findings(*check_route_state(table, choice, path.direction))
@@ -252,7 +249,7 @@ def _over_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:
 
 
 def _to_unsuitable_target(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    way, cidr = _missing_route_target(path, subnet.vpc_id) or _UNKNOWN_TARGET, _missing_route_prefix(path)
+    way, cidr = missing_route_target(path, subnet.vpc_id) or UNKNOWN_TARGET, missing_route_prefix(path)
     path.add_findings(unsuitable_target(path.steps[-1].id, route, path.destination, cidr, way, path.direction))
     _arrive(path)
 
@@ -269,46 +266,6 @@ _FOLLOW: dict[TargetKind, Callable[[PacketPath, Subnet, Route], None]] = {
     TargetKind.CORE_NETWORK: _over_core_network,
     TargetKind.INTERNET: _to_unsuitable_target,
 }
-
-_UNKNOWN_TARGET: RouteTarget = ("--gateway-id", "TARGET")
-
-
-def _no_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterator[NetFinding]:
-    """No route matches the destination; if the snapshot shows why, that comes first."""
-    snapshot, way = path.snapshot, _missing_route_target(path, subnet.vpc_id)
-    if not path.destination.vpc_id:
-        yield from why_no_route(snapshot, table, path.destination, path.flow.source)
-    elif (
-        way is None
-        and None not in (snapshot.peerings, snapshot.vpc_attachments)
-        and not snapshot.is_shared(table.vpc_id)
-    ):
-        yield no_candidate_path(subnet.vpc_id, path.destination.vpc_id)
-    yield no_route(
-        table, subnet.id, path.destination, _missing_route_prefix(path), way or _UNKNOWN_TARGET, path.direction
-    )
-
-
-def _missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
-    """What connects this VPC with the destination, as the target of the missing route, or None."""
-    snapshot, other = path.snapshot, path.destination.vpc_id
-    if not other:
-        doors = site_gateways(snapshot, vpc_id)
-        flags = (("--transit-gateway-id" if door.attachments else "--gateway-id", door.gateway_id) for door in doors)
-        return next(flags, None)
-    for peering in (snapshot.peerings or {}).values():
-        if peering.status == "active" and peering.joins(vpc_id, other):
-            return ("--vpc-peering-connection-id", peering.id)
-    near, far = ({a.gateway_id for a in snapshot.vpc_attachments or () if a.vpc_id == one} for one in (vpc_id, other))
-    peered = far and any(found.kind in PEERINGS for found in (snapshot.attachments or {}).values())
-    gateways = sorted(near & far) or (sorted(near) if peered else [])
-    return ("--transit-gateway-id", gateways[0]) if gateways else None
-
-
-def _missing_route_prefix(path: PacketPath) -> Cidr:
-    """The prefix for a missing route: the VPC's prefix with the destination, or its address alone."""
-    vpc = path.snapshot.vpcs.get(path.destination.vpc_id)
-    return (vpc.cidr_of(path.destination.address) if vpc else None) or path.destination.address.host
 
 
 def _check_encryption(path: PacketPath, vpc_id: str, kind: str) -> Iterator[NetFinding]:

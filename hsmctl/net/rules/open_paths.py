@@ -1,0 +1,54 @@
+"""Paths without a finding, remembered for other pairs of client and HSM that the network treats alike.
+
+Routes, network ACLs and security groups tell two ends apart only by subnet, security groups, and the prefixes that
+contain their addresses. Findings name addresses, so a path that has one is never reused. Neither is a path to a client
+outside the visible subnets, because links to other sites have further rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from functools import cache
+
+from hsmctl.net.rules.cidr import PrefixMap
+from hsmctl.net.rules.endpoint import Endpoint
+from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetPath, PairResult
+from hsmctl.net.rules.snapshot import Snapshot
+
+
+class OpenPaths:
+    """The open paths found in one snapshot so far."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        prefixes = PrefixMap((cidr, None) for cidr in set(snapshot.prefixes()))
+        self._longest_prefix = cache(lambda address: next(prefixes.matches(address), None))
+        self._known: dict[Hashable, Sequence[PairResult]] = {}
+
+    def add(self, client: Endpoint, hsm: Endpoint, ports: Hashable, pairs: Sequence[PairResult]) -> None:
+        """Remember the results for these ends, if they can be reused; `ports` are those of both directions."""
+        if client.subnet and not any(hop.codes for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops)):
+            self._known[self._kind(client), self._kind(hsm), ports] = pairs
+
+    def find(self, client: Endpoint, hsm: Endpoint, ports: Hashable) -> tuple[PairResult, ...]:
+        """The results for two ends that have no findings of their own; empty if no such path is known."""
+        known = self._known.get((self._kind(client), self._kind(hsm), ports), ())
+        ends = Hop(HopKind.CLIENT, client.name), Hop(HopKind.HSM, hsm.name)
+        return tuple(_between(pair, *ends) for pair in known)
+
+    def _kind(self, end: Endpoint) -> Hashable:
+        """What rules can see of an end. Prefixes nest, so the longest one stands for all that contain the address."""
+        subnet_id = end.subnet and end.subnet.id
+        return subnet_id, end.interface is None, end.group_ids, end.address.family, self._longest_prefix(end.address)
+
+
+def _between(pair: PairResult, client: Hop, hsm: Hop) -> PairResult:
+    return PairResult(
+        client=client.id,
+        hsm=hsm.id,
+        port=pair.port,
+        family=pair.family,
+        verdict=pair.verdict,
+        findings=pair.findings,
+        forward=NetPath(Direction.FORWARD, (client, *pair.forward.hops[1:-1], hsm)),
+        reply=NetPath(Direction.RETURN, (hsm, *pair.reply.hops[1:-1], client)),
+    )
