@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import ctypes
 import hashlib
+import struct
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused, ckr_name, numbers
 
@@ -17,6 +18,7 @@ ReadPage = Callable[[list[int]], "list[dict[str, Any] | None]"]
 """Reads objects by their handles; None stands for an object that is gone."""
 
 _WORD = ctypes.c_ulong
+_WORD_BYTES = ctypes.sizeof(_WORD)
 _UNAVAILABLE = _WORD(-1).value
 """CK_UNAVAILABLE_INFORMATION: the length reported for an attribute that cannot be read."""
 _FLAGS = numbers("""
@@ -32,15 +34,12 @@ _VALUES = numbers("""
     key_type 100 value_len 161 class 000
 """)
 """The other attributes that are read, CKA_*; never a key's CKA_VALUE, which may be in the clear. The class is last: if
-it
-is untouched, the module stopped at an earlier attribute."""
+it is untouched, the module stopped at an earlier attribute."""
 _ROOM = 1024
 """Buffer size for each attribute in bytes, enough for most."""
-_ROOMS = {name: ctypes.sizeof(_WORD) if name in ("key_type", "value_len", "class") else _ROOM for name in _VALUES}
+_ROOMS = {name: _WORD_BYTES if name in ("key_type", "value_len", "class") else _ROOM for name in _VALUES}
 """Numbers get exactly their own size: NSS returns an error for larger buffers."""
-_UNTOUCHED = b"\xff" * ctypes.sizeof(_WORD)
-_WORDS = 3 * len(_FLAGS)
-"""Words of the template that the flags take: a CK_ATTRIBUTE is three words."""
+_UNTOUCHED = b"\xff" * _WORD_BYTES
 _CKA_VALUE = 0x011
 _CKO_CERTIFICATE, _CKO_PUBLIC_KEY, _CKO_PRIVATE_KEY = 1, 2, 3
 _CKK_RSA, _CURVE_TYPES = 0x00, (0x03, 0x40, 0x41)
@@ -56,6 +55,18 @@ _BARE_POINTS = (57, 65, 97, 133)
 """Lengths of uncompressed points on P-224, P-256 (and secp256k1), P-384 and P-521, without an OCTET STRING."""
 _ABOUT_THE_OBJECT = (0x000, 0x011, 0x012, 0x013, 0x150, _CKR_OBJECT_HANDLE_INVALID)
 """CKR_OK, CKR_ATTRIBUTE_SENSITIVE, _TYPE_INVALID, _VALUE_INVALID, CKR_BUFFER_TOO_SMALL: others may be valid."""
+_NO_VALUES: dict[str, bytes | None] = dict.fromkeys(_VALUES)
+
+
+class _Layout(NamedTuple):
+    """What all objects with the same flags and the same lengths of values have in common."""
+
+    names: list[str]
+    """The values that the object has and that fit into the buffer."""
+    unpack: Callable[[memoryview], tuple[bytes, ...]]
+    """Takes these values out of the buffer."""
+    attributes: int
+    unknown: int
 
 
 class ObjectReader:
@@ -73,7 +84,8 @@ class ObjectReader:
             address += room
         self._pristine, self._asked = bytes(self._template), memoryview(self._template).cast("B")
         self._data = memoryview(self._buffer).cast("B")
-        self._flags: dict[bytes, tuple[int, int]] = {}
+        self._flags, self._class = self._data[: len(_FLAGS)], self._data[-len(_UNTOUCHED) :]
+        self._layouts: dict[bytes, _Layout] = {}
         self.values: dict[str, bytes | None] = {}
 
     def page(self, handles: list[int]) -> list[dict[str, Any] | None]:
@@ -84,7 +96,9 @@ class ObjectReader:
         """Read an object as a listing shows it: bytes in hex, flags as sums of BITS; None if the object is gone."""
         if not self._fill_buffer(handle):
             return None
-        values = self.values = self._values()
+        names, unpack, attributes, unknown = self._layout()
+        values = self.values = _NO_VALUES.copy()
+        values.update(zip(names, unpack(self._data)))  # noqa: B905 - `strict` is newer
         if values["class"] is None:  # NSS returns numbers only if the buffer has exactly their size.
             values.update(
                 {name: self._read_single(handle, _VALUES[name]) for name in ("class", "key_type", "value_len")}
@@ -98,7 +112,6 @@ class ObjectReader:
             kind, parts = "public", ("value",)
             values["value"] = self._read_single(handle, _CKA_VALUE)
         length, modulus = _number(values["value_len"]), values["modulus"]
-        attributes, unknown = self._read_flags()
         return {
             "class": object_class,
             "key_type": key_type,
@@ -108,36 +121,34 @@ class ObjectReader:
             "ec_params": (values["ec_params"] or b"").hex() or None,
             "attributes": attributes,
             "unknown": unknown,
-            "material": _material(kind, [values[name] for name in parts], values["check_value"]),
+            "material": (parts and _public_digest(kind, [values[name] for name in parts])) or _check_value(values),
         }
 
     def _fill_buffer(self, handle: int) -> bool:
         """Fill the buffer with the object's attributes, if necessary one by one; False if the object is gone."""
-        self._asked[:], self._data[-len(_UNTOUCHED) :] = self._pristine, _UNTOUCHED
+        self._asked[:], self._class[:] = self._pristine, _UNTOUCHED
         if self._get(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
             return False
-        if self._template[-1] != _UNAVAILABLE and self._data[-len(_UNTOUCHED) :] == _UNTOUCHED:
+        if self._class == _UNTOUCHED and self._template[-1] != _UNAVAILABLE:
             for place in range(2, len(self._template), 3):
-                if self._get(handle, ctypes.byref(self._template, (place - 2) * ctypes.sizeof(_WORD)), 1):
+                if self._get(handle, ctypes.byref(self._template, (place - 2) * _WORD_BYTES), 1):
                     self._template[place] = _UNAVAILABLE
         return True
 
-    def _values(self) -> dict[str, bytes | None]:
-        """The attributes that are not flags; None if the object has none or the value did not fit."""
-        place, values = len(_FLAGS), {}
-        for name, length in zip(_VALUES, self._template[_WORDS + 2 :: 3]):  # noqa: B905 - `strict` is newer
-            values[name] = self._data[place : place + length].tobytes() if length <= _ROOMS[name] else None
-            place += _ROOMS[name]
-        return values
+    def _layout(self) -> _Layout:
+        """The layout of the object in the buffer; computed once for all objects that have it."""
+        said = b"".join((self._asked, self._flags))
+        return self._layouts.get(said) or self._layouts.setdefault(said, self._new_layout())
 
-    def _read_flags(self) -> tuple[int, int]:
-        """Which flags are set and which are unknown; computed once for all objects with the same flags."""
-        data = self._data[: len(_FLAGS)].tobytes()
-        said = self._asked[: _WORDS * ctypes.sizeof(_WORD)].tobytes() + data
-        if said not in self._flags:
-            silent = sum(bit for bit, length in zip(BITS.values(), self._template[2:_WORDS:3]) if length != 1)  # noqa: B905
-            self._flags[said] = sum(bit for bit, byte in zip(BITS.values(), data) if byte == 1) & ~silent, silent  # noqa: B905
-        return self._flags[said]
+    def _new_layout(self) -> _Layout:
+        lengths = dict(zip((*_FLAGS, *_VALUES), self._template[2::3]))  # noqa: B905
+        names = [name for name, room in _ROOMS.items() if lengths[name] <= room]
+        fields = (
+            f"{lengths[name]}s{room - lengths[name]}x" if name in names else f"{room}x" for name, room in _ROOMS.items()
+        )
+        unknown = sum(bit for name, bit in BITS.items() if lengths[name] != 1)
+        true = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)  # noqa: B905
+        return _Layout(names, struct.Struct(f"{len(_FLAGS)}x{''.join(fields)}").unpack, true & ~unknown, unknown)
 
     def _read_single(self, handle: int, code: int) -> bytes | None:
         """An attribute of any length, read by itself; None if the object has none or does not reveal it."""
@@ -158,7 +169,7 @@ class ObjectReader:
 
 def _number(value: bytes | None) -> int | None:
     """A CK_ULONG attribute, or None."""
-    return int.from_bytes(value, sys.byteorder) if value and len(value) == ctypes.sizeof(_WORD) else None
+    return int.from_bytes(value, sys.byteorder) if value and len(value) == _WORD_BYTES else None
 
 
 def _usual_encoding(part: bytes) -> bytes:
@@ -168,11 +179,13 @@ def _usual_encoding(part: bytes) -> bytes:
     return part.lstrip(b"\0")
 
 
-def _material(kind: str, parts: list[bytes | None], check_value: bytes | None) -> dict[str, str] | None:
-    """The fingerprint: of the public parts if they are complete, else a check value of at least 3 bytes, else None."""
+def _public_digest(kind: str, parts: list[bytes | None]) -> dict[str, str] | None:
+    """The fingerprint of the public parts, if they are complete."""
     whole = [_usual_encoding(part) for part in parts if part]
-    if whole and len(whole) == len(parts):
-        return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()}
-    if check_value and len(check_value) >= 3:
-        return {"kind": "check-value", "digest": check_value.hex()}
-    return None
+    return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()} if len(whole) == len(parts) else None
+
+
+def _check_value(values: Mapping[str, bytes | None]) -> dict[str, str] | None:
+    """The check value as a fingerprint, if it has at least 3 bytes."""
+    value = values["check_value"]
+    return {"kind": "check-value", "digest": value.hex()} if value and len(value) >= 3 else None

@@ -17,6 +17,7 @@ import hashlib
 import hmac
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused
@@ -98,6 +99,7 @@ class _Prover:
         self._session = session.handle
         self._reader = module.reader(session)
         self._sleep = sleep
+        self._room = ctypes.create_string_buffer(_ROOM)
         try:
             self._nonce, only, per_second = bytes.fromhex(args["nonce"]), args.get("only"), args.get("per_second")
             self._only = None if only is None else {(name[0], name[1], name[2]) for name in only}
@@ -106,11 +108,14 @@ class _Prover:
             raise Refused("CKR_ARGUMENTS_BAD", "nonce, only or per_second is invalid") from error
         if len(self._nonce) != 32 or not 0 <= self.pause <= 1:
             raise Refused("CKR_ARGUMENTS_BAD", f"a nonce of {len(self._nonce)} bytes, {self.pause} s between two keys")
+        self._keyed = hmac.new(self._nonce, digestmod="sha256")
 
     def proved(self, handle: int) -> dict[str, Any] | None:
         """An object as it is listed, with its proof; None if the object is gone."""
         key = self._reader.read(handle)
-        return key and {**key, "proof": self._proof(handle, key)}
+        if key:
+            key["proof"] = self._proof(handle, key)
+        return key
 
     def _proof(self, handle: int, key: Mapping[str, Any]) -> dict[str, str]:
         """The key's proof, the public value that others are verified with, or the reason why there is neither."""
@@ -122,7 +127,7 @@ class _Prover:
             return _no_proof("it is nothing that can be used")
         if self._only is not None and _name(key) not in self._only:
             return _no_proof("it was not asked for")
-        ways = [way for way in _WAYS.get((key["class"], key["key_type"]), ()) if _is(key, way.attribute)]
+        ways = _allowed_ways(key["class"], key["key_type"], key["attributes"])
         if not ways or _is(key, "always_authenticate"):
             return _no_proof(_why_not(key))
         if self.pause:
@@ -143,7 +148,9 @@ class _Prover:
                 how = f"{way.attribute} {way.mechanism:#x}"
                 if way.mechanism == _ECDSA:
                     return _proof_of("signature", output, how)
-                return _proof_of("digest", hmac.new(self._nonce, output, "sha256").digest(), how)
+                keyed = self._keyed.copy()
+                keyed.update(output)
+                return _proof_of("digest", keyed.digest(), how)
         return _no_proof(why)
 
     def _output(self, way: _Way, handle: int, key: Mapping[str, Any]) -> bytes:
@@ -157,7 +164,7 @@ class _Prover:
 
     def _use_key(self, function: str, mechanism: _Field, handle: int, data: bytes) -> bytes:
         """The output of C_Encrypt, C_Decrypt or C_Sign for one input."""
-        output, length = ctypes.create_string_buffer(_ROOM), _WORD(_ROOM)
+        output, length = self._room, _WORD(_ROOM)
         self._call(f"{function}Init", self._session, ctypes.byref(mechanism), handle)
         self._call(function, self._session, data, len(data), output, ctypes.byref(length))
         return output.raw[: length.value]
@@ -176,7 +183,7 @@ class _Prover:
 
     def _prove_by_wrapping(self, mechanism: int, handle: int, given: bytes) -> bytes:
         """Create a session key with this value and wrap it."""
-        template, output, length, made = _session_key(given), ctypes.create_string_buffer(_ROOM), _WORD(_ROOM), _WORD()
+        template, output, length, made = _session_key(given), self._room, _WORD(_ROOM), _WORD()
         self._call("C_CreateObject", self._session, template, len(template), ctypes.byref(made))
         try:
             by = ctypes.byref(_Field.of(mechanism))
@@ -184,6 +191,11 @@ class _Prover:
         finally:
             self._call("C_DestroyObject", self._session, made.value)
         return output.raw[: length.value]
+
+
+@cache
+def _allowed_ways(object_class: int, key_type: int | None, attributes: int) -> Sequence[_Way]:
+    return [way for way in _WAYS.get((object_class, key_type), ()) if attributes & BITS[way.attribute]]
 
 
 def _name(key: Mapping[str, Any]) -> Name:

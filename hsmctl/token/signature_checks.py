@@ -5,14 +5,17 @@ Faster replicas are verified while slower ones still use their keys; work left a
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
-from functools import cache
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import cache, partial
 
 from hsmctl.base.evidence import Ok
 from hsmctl.token.ports import SignatureVerifier
-from hsmctl.token.rules.proof import verify_ahead as foresee
-from hsmctl.token.rules.proof import verify_signatures
-from hsmctl.token.rules.replica import Reading
+from hsmctl.token.rules.key import Key, ProofKind
+from hsmctl.token.rules.proof import verify_ahead, verify_signatures
+from hsmctl.token.rules.replica import Inventory, Reading
 
 
 class Signatures:
@@ -24,13 +27,22 @@ class Signatures:
         self._nonce = nonce
 
     def foresee(self, reading: Reading) -> None:
-        """Verify a reading's signatures with its own public keys; takes about a millisecond for each key."""
+        """Verify a reading's signatures with its own public keys, on all processors: each takes a millisecond."""
         if isinstance(reading.outcome, Ok):
-            foresee(reading.outcome.value, self._nonce, self._fits, self._certify)
+            verify = partial(verify_ahead, nonce=self._nonce, fits=self._fits, certify=self._certify)
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(verify, _shares(reading.outcome.value, os.cpu_count() or 1)))
 
     def settled(self, readings: Iterable[Reading]) -> tuple[Reading, ...]:
         """The readings with all signatures verified, when every replica has answered."""
-        from concurrent.futures import ThreadPoolExecutor
-
         with ThreadPoolExecutor() as pool:
             return verify_signatures(readings, self._nonce, self._fits, self._certify, pool.map)
+
+
+def _shares(inventory: Inventory, count: int) -> list[Inventory]:
+    """The inventory without finished proofs, in so many parts; the halves of a pair stay together."""
+    shares: list[list[Key]] = [[] for _ in range(count)]
+    for key in inventory.keys:
+        if key.proof and key.proof.kind is not ProofKind.DIGEST:
+            shares[hash(key.identity.key_id or key.identity.label) % count].append(key)
+    return [replace(inventory, keys=tuple(keys)) for keys in shares if keys]

@@ -117,3 +117,5 @@ CANARY: View[SyncCanary] = View(
     items=lambda found: found.canaries,
     check=_check,
 )
+
+verbs = (canary_sync,)

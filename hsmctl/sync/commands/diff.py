@@ -288,3 +288,5 @@ DIFF: View[SyncDiff] = View(
     names=lambda found: [row.label for row in found.keys],
     items=lambda found: found.keys,
 )
+
+verbs = (diff_sync,)

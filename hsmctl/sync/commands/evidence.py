@@ -100,3 +100,5 @@ def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
 EVIDENCE: View[SyncEvidence] = View(
     schema="sync.evidence@1", document=SyncEvidence, lines=_lines, names=lambda written: [written.file]
 )
+
+verbs = (evidence_sync,)

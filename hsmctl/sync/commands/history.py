@@ -209,3 +209,5 @@ REPORT: View[tuple[ReportRow, ...]] = View(
     items=lambda rows: rows,
     nothing="no checks in this period",
 )
+
+verbs = (show_history, report_history)

@@ -94,3 +94,5 @@ RELEASED: View[HoldRow] = View(
     lines=lambda row, _: [f"{row.cluster}: hold released; it was set by {row.set_by}: {row.reason}"],
     names=lambda row: [row.cluster],
 )
+
+verbs = (noun,)

@@ -59,3 +59,6 @@ def repair_key(
         return repair.plan_sharing(found, way, key, share or unshare or "", shared=share is not None)
 
     return run_change(session, wish, plan)
+
+
+verbs = (repair_key,)

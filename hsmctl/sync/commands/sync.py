@@ -10,17 +10,10 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Seconds, typed, verb
-from hsmctl.sync.commands.canary import canary_sync
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels
 from hsmctl.sync.commands.check_document import CheckRequirements, document
 from hsmctl.sync.commands.check_view import CHECK
-from hsmctl.sync.commands.diff import diff_sync
-from hsmctl.sync.commands.evidence import evidence_sync
-from hsmctl.sync.commands.history import report_history, show_history
-from hsmctl.sync.commands.hold import noun as hold
-from hsmctl.sync.commands.repair import repair_key
 from hsmctl.sync.commands.run_check import checked
-from hsmctl.sync.commands.watch import watch_sync
 from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
 from hsmctl.sync.rules.comparison import Report
 
@@ -110,18 +103,21 @@ def check_sync(
     return session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
 
 
+_MODULES = {
+    "watch": "watch",
+    "diff": "diff",
+    "history": "history",
+    "report": "history",
+    "evidence": "evidence",
+    "canary": "canary",
+    "repair": "repair",
+    "hold": "hold",
+}
 noun = Noun(
     "sync",
     "Compare keys, users and policies across HSMs.",
     check_sync,
-    watch_sync,
-    diff_sync,
-    show_history,
-    report_history,
-    evidence_sync,
-    canary_sync,
-    repair_key,
-    hold,
+    later={verb: f"hsmctl.sync.commands.{module}" for verb, module in _MODULES.items()},
 )
 
 

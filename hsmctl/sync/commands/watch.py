@@ -165,3 +165,5 @@ WATCH: View[tuple[ChangeRow, ...]] = View(
     names=lambda rows: [row.subject for row in rows if row.subject],
     items=lambda rows: rows,
 )
+
+verbs = (watch_sync,)

@@ -75,7 +75,7 @@ class ComparedKey:
     @property
     def proved(self) -> bool:
         """Whether the key is proved on every replica."""
-        return all(cell is Cell.PROVED for cell in self.cells)
+        return self.cells.count(Cell.PROVED) == len(self.cells)
 
 
 def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozenset[str]) -> ComparedKey:
@@ -89,6 +89,23 @@ def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozens
         return _row(identity, holdings, [first], [_worth(first, material=True, proof=True)] * len(present))
     judged, drift = _judge(present, ignored)
     return _row(identity, holdings, present, judged, drift)
+
+
+def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
+    """The result of `row` for a key that every readable replica holds once, with the same values."""
+    worth = _key_worth(key, material=True, proof=True)
+    return ComparedKey(
+        identity=key.identity,
+        algorithm=key.algorithm,
+        cells=_equal_cells(worth, readable),
+        reasons=_reasons([(key,)]) if key.proof and worth is not Cell.PROVED else (),
+        copies=readable.count(True),
+    )
+
+
+@lru_cache(maxsize=64)
+def _equal_cells(cell: Cell, readable: tuple[bool, ...]) -> tuple[Cell, ...]:
+    return tuple(cell if read else Cell.UNREADABLE for read in readable)
 
 
 def _row(

@@ -17,11 +17,10 @@ from operator import attrgetter
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.sync.rules.compared_key import ACCUSED as ACCUSED
-from hsmctl.sync.rules.compared_key import PROVENANCE, UNSETTLED, order, row, with_renamed
+from hsmctl.sync.rules.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
 from hsmctl.sync.rules.compared_key import Cell as Cell
 from hsmctl.sync.rules.compared_key import ComparedKey as ComparedKey
-from hsmctl.sync.rules.key_values import Holding
-from hsmctl.token.rules.key import Identity
+from hsmctl.sync.rules.key_matching import holdings_of, split_equal
 from hsmctl.token.rules.replica import Inventory, Reading
 
 
@@ -143,14 +142,18 @@ def _keys(count: int) -> str:
 def compare(readings: Sequence[Reading]) -> Report:
     """Compare the readings of several replicas. The time grows with keys × replicas."""
     ignored = frozenset[str]() if _of_one_origin(readings) else PROVENANCE
-    rows = [row(identity, holdings, ignored) for identity, holdings in _table(readings).items()]
+    equal, others = split_equal(_inventories(readings))
+    readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
+    rows = [equal_row(key, readable) for key in equal]
+    rows += [row(identity, holdings, ignored) for identity, holdings in holdings_of(others, readings).items()]
     return judged(readings, with_renamed(rows))
 
 
 def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
     """Make a report of compared keys, given in any order."""
     proved = sum(row.proved for row in rows)
-    scope = _scope(readings)
+    sessions = [_sessions(inventory) for inventory in _inventories(readings)]
+    scope = _scope(readings, sessions)
     return Report(
         readings=tuple(readings),
         rows=tuple(sorted(rows, key=order)),
@@ -158,23 +161,8 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
         scope=scope,
         proved=proved,
         unproven=len(rows) - proved,
-        sessions=sum(map(_sessions, _inventories(readings))),
+        sessions=sum(sessions),
     )
-
-
-def _table(readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
-    """What each replica holds, by key identity; None for a replica that could not be read."""
-    nothing: list[Holding | None] = [None if isinstance(reading.outcome, Failed) else () for reading in readings]
-    table: dict[Identity, list[Holding | None]] = {}
-    for place, reading in enumerate(readings):
-        for key in () if isinstance(reading.outcome, Failed) else reading.outcome.value.keys:
-            if not key.session:
-                holdings = table.get(key.identity)
-                if holdings is None:
-                    holdings = table[key.identity] = nothing.copy()
-                held = holdings[place]
-                holdings[place] = (*held, key) if held else (key,)
-    return table
 
 
 def _of_one_origin(readings: Sequence[Reading]) -> bool:
@@ -185,10 +173,10 @@ def _of_one_origin(readings: Sequence[Reading]) -> bool:
     return len({realm or vendor for realm, vendor in read}) <= 1
 
 
-def _scope(readings: Sequence[Reading]) -> VisibleScope:
-    """The scope of all readable replicas together."""
+def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
+    """The scope of all readable replicas together, which have these numbers of session keys."""
     read = _inventories(readings)
-    shown = [len(inventory.keys) - _sessions(inventory) for inventory in read]
+    shown = [len(inventory.keys) - count for inventory, count in zip(read, sessions, strict=True)]
     totals = [inventory.total for inventory in read]
     hidden = {total - seen for total, seen in zip(totals, shown, strict=True) if total is not None}
     return VisibleScope(

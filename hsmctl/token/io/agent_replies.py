@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 from functools import lru_cache
+from operator import itemgetter
 from typing import Any
 
 from hsmctl.agent.frame import Malformed
@@ -44,7 +45,10 @@ def _key(raw: Mapping[str, Any], vendor: str) -> Key:
         (raw["attributes"], raw["unknown"]),
         (material.get("kind"), material.get("digest"), vendor),
     )
-    return key.answering(_proof(raw["proof"])) if "proof" in raw else key
+    if "proof" not in raw:
+        return key
+    proof = _PROOF_FIELDS(raw["proof"])
+    return (_with_proof if proof[0] == ProofKind.SIGNATURE else _with_shared_proof)(key, *proof)
 
 
 @lru_cache(maxsize=50_000)
@@ -74,12 +78,14 @@ def _material(kind: str, digest: str, vendor: str) -> Material:
     return Material(MaterialKind(kind), bytes.fromhex(digest), by)
 
 
-def _proof(raw: Mapping[str, str]) -> Proof:
-    """The result of one object's proof. Mechanisms and reasons repeat, so their strings are shared."""
-    how, reason = sys.intern(raw["how"]), sys.intern(raw["reason"])
-    return Proof(_PROOF_KINDS[raw["kind"]], bytes.fromhex(raw["value"]), how, reason)
+def _with_proof(key: Key, kind: str, value: str, how: str, reason: str) -> Key:
+    """The key with the result of its proof. Mechanisms and reasons repeat, so their strings are shared."""
+    return key.answering(Proof(_PROOF_KINDS[kind], bytes.fromhex(value), sys.intern(how), sys.intern(reason)))
 
 
+_with_shared_proof = lru_cache(maxsize=20_000)(_with_proof)
+"""Equal keys give equal proofs, except for signatures."""
+_PROOF_FIELDS = itemgetter("kind", "value", "how", "reason")
 _PROOF_KINDS = {str(kind): kind for kind in ProofKind}
 """Enum members by value; calling the enum is slower."""
 

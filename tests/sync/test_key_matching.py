@@ -1,0 +1,30 @@
+"""Proves that the short way for equal keys gives the same rows as comparing every key by itself."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+from readings import answer, key, reading, silence, unreadable
+
+from hsmctl.sync.rules.compared_key import order, row, with_renamed
+from hsmctl.sync.rules.comparison import compare
+from hsmctl.sync.rules.key_matching import holdings_of
+
+KEYS = st.lists(
+    st.sampled_from(
+        [
+            *(key("a"), key("a", digest=b"other"), key("a", session=True), key("b", digest=None)),
+            *(key("c", proof=answer()), key("d", proof=silence()), key("d", attributes="token")),
+        ]
+    ),
+    max_size=4,
+)
+
+
+@given(KEYS, st.lists(st.none() | st.just([]) | KEYS, max_size=4))
+def test_rows_do_not_depend_on_the_way(common, replicas):
+    readings = [
+        unreadable(str(place)) if own is None else reading(str(place), *own, *common)
+        for place, own in enumerate(replicas)
+    ]
+    every = {each.identity for own in replicas if own is not None for each in (*own, *common) if not each.session}
+    rows = [row(identity, held, frozenset()) for identity, held in holdings_of(every, readings).items()]
+    assert list(compare(readings).rows) == sorted(with_renamed(rows), key=order)
