@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.folder import NodeFolder
+from hsmctl.lab.hsm.key_listing import KeyListing
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.limits import KeyLimits, check_user_fits
 from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
@@ -57,6 +58,7 @@ class HsmProcess(Protocol):
     users: HsmUsers
     key_limits: KeyLimits
     keyring: Keyring
+    listing: KeyListing
     lock: ModuleLock
     send_event: Callable[[Mapping[str, object]], None]
 
