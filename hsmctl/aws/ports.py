@@ -108,3 +108,7 @@ class Metrics(Protocol):
             Unreachable: CloudWatch did not answer.
         """
         ...
+
+    def samples_across(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
+        """The same for HSMs of several clusters; `hsms` has the cluster of each."""
+        ...

@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 import warnings
 from collections.abc import Callable
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from threading import Lock
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -87,6 +87,8 @@ class Aws:
         self._counting = Lock()
         self.requests = 0
         """Number of requests sent, including pages and retries."""
+        self.before_request: Callable[[str], None] = lambda _: None
+        """Called with the service of each request before it is sent; it may wait."""
 
     @cached_property
     def plane(self) -> CloudHsmPlane:
@@ -152,8 +154,9 @@ class Aws:
         client.meta.events.register("before-send.*.*", self._count)
         return client
 
-    def _count(self, **_: object) -> None:
+    def _count(self, event_name: str, **_: object) -> None:
         """Count one request; returning None lets botocore send it."""
+        self.before_request(event_name.split(".")[1])
         with self._counting:
             self.requests += 1
 
@@ -180,7 +183,9 @@ class Aws:
         _shorten_log()
         # botocore asks for the MFA code of a profile; without a terminal it reads the code from the input.
         warnings.simplefilter("ignore", GetPassWarning)
-        return Session(_VARIABLES if self._access_key_id is None else _VARIABLES_OF_THE_LAB, profile=self._profile)
+        session = Session(_VARIABLES if self._access_key_id is None else _VARIABLES_OF_THE_LAB, profile=self._profile)
+        session.lazy_register_component("data_loader", lambda: _loader(session.get_config_variable("data_path")))
+        return session
 
     def _named_region(self) -> str:
         """The region from the settings, the environment or the profile; empty if none of them has one."""
@@ -237,6 +242,14 @@ class Aws:
             return config
         custom = Config(inject_host_prefix=False, use_fips_endpoint=False, use_dualstack_endpoint=False)
         return config.merge(custom).merge(Config(proxies={}) if self._local else Config())
+
+
+@cache
+def _loader(data_path: str | None) -> object:
+    """One loader of service models for all sessions: the models are most of a session's memory."""
+    from botocore.loaders import create_loader
+
+    return create_loader(data_path)
 
 
 def _shorten_log() -> None:

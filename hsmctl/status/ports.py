@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
+    from hsmctl.status.probes import Probes
     from hsmctl.status.rules.metrics import MetricFamily
     from hsmctl.status.rules.timeline import CloudTrailEvent
 
@@ -18,7 +19,7 @@ class Exporter(Protocol):
     """Writes metrics in Prometheus's exposition format."""
 
     def serve(
-        self, address: str, port: int, read: Callable[[], Sequence[MetricFamily]]
+        self, address: str, port: int, read: Callable[[], Sequence[MetricFamily]], probes: Probes | None = None
     ) -> AbstractContextManager[tuple[str, int]]:
         """Serve metrics until the context ends; each scrape gets what `read` returns. Yields the address and port.
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
-from hsmctl.aws.cluster import Cluster, ClusterState, called, is_id
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
 from hsmctl.aws.ports import ControlPlane, Identity, KeyStores, Metrics
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -104,11 +105,22 @@ class StatusService:
         """
         deadline = self.clock.monotonic() + wish.seconds
         clusters = within(lambda: self._clusters(wish.ids), "CloudHSM", clock=self.clock, deadline=deadline)
+        return self.judge(clusters, wish, deadline, self.plane.backups)
+
+    def judge(
+        self,
+        clusters: Sequence[Cluster],
+        wish: StatusOptions,
+        deadline: float,
+        backups: Callable[[str], Sequence[Backup]],
+    ) -> tuple[ClusterStatus, ...]:
+        """The status of these clusters, worst first, from what can be read until a monotonic time."""
         now = self.clock.now()
         told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         asks = [ask for cluster in clusters for ask in self._queries(cluster, wish, deadline - _JUDGING_SECONDS)]
         asks.append(_FactQuery("", "stores", self.key_stores.all))
         asks += [_FactQuery("", "operations", self._interrupted), _FactQuery("", "journal_losses", self.journal_losses)]
+        asks += [_FactQuery(name, "backups", partial(backups, name)) for name in told]
         everywhere: dict[str, Any] = {}
         for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
             told.get(ask.cluster_id, everywhere)[ask.field] = outcome
@@ -135,7 +147,6 @@ class StatusService:
     def _queries(self, cluster: Cluster, wish: StatusOptions, until: float) -> Iterator[_FactQuery]:
         name = cluster.cluster_id
         active = [hsm.hsm_id for hsm in cluster.active_hsms]
-        yield _FactQuery(name, "backups", lambda: self.plane.backups(name))
         yield _FactQuery(name, "papers", lambda: tuple(self._certificates(cluster)))
         yield _FactQuery(name, "hold", lambda: self.holds.of(name))
         yield _FactQuery(name, "known_problems", lambda: self.history.problems(name))

@@ -98,6 +98,7 @@ COMMANDS = {
     "posture.report@1": ["posture", "report", "--out", "{folder}/report.html", "--sign", "{folder}/alice.pem"],
     "posture.verify@1": ["posture", "verify", "{folder}/report.html"],
     "journal.verify@1": ["journal", "verify"],
+    "metrics.file@1": ["metrics", "rules"],
     "user.list@1": ["user", "list"],
     "sync.coverage@1": ["sync", "check", "--via", "login"],
     "client.list@1": ["client", "list"],

@@ -68,6 +68,9 @@ class FakeKeyStores:
 class FakeMetrics:
     estate: FakeEstate
 
+    def samples_across(self, hsms, metric, span):
+        return self.samples("", list(hsms), metric, span)
+
     def samples(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, span: timedelta) -> Samples:
         estate = self.estate
         if estate.wait:

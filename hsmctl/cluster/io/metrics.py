@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, timedelta
 from functools import cached_property
+from itertools import islice
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
@@ -14,6 +15,8 @@ from hsmctl.base.ports import Clock
 
 NAMESPACE = "AWS/CloudHSM"
 _MINUTE, _DAY = 60, 86_400
+_MOST_QUERIES = 500
+"""The limit of one GetMetricData."""
 
 
 class AwsMetrics:
@@ -33,10 +36,18 @@ class AwsMetrics:
             Denied: IAM does not allow cloudwatch:GetMetricData.
             Unreachable: CloudWatch did not answer.
         """
-        names = {f"m{place}": hsm_id for place, hsm_id in enumerate(hsm_ids)}
+        return self.samples_across(dict.fromkeys(hsm_ids, cluster_id), metric, span)
+
+    def samples_across(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
+        """The same for HSMs of several clusters; `hsms` has the cluster of each."""
+        parts = (dict(islice(hsms.items(), at, at + _MOST_QUERIES)) for at in range(0, len(hsms), _MOST_QUERIES))
+        return {name: values for part in parts for name, values in self._read(part, metric, span).items()}
+
+    def _read(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
+        names = {f"m{place}": hsm_id for place, hsm_id in enumerate(hsms)}
         now, period = self._clock.now(), _DAY if span.total_seconds() > _DAY else _MINUTE
         asked: dict[str, Any] = {
-            "MetricDataQueries": [_query(name, cluster_id, hsm_id, metric, period) for name, hsm_id in names.items()],
+            "MetricDataQueries": [_query(name, hsms[hsm], hsm, metric, period) for name, hsm in names.items()],
             "StartTime": now - span,
             "EndTime": now,
             "ScanBy": "TimestampAscending",

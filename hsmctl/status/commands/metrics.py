@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
+import logging
 import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from ipaddress import ip_address
@@ -15,14 +17,27 @@ from types import FrameType
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Seconds, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.status.commands.json_logs import log_as_json
+from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
 from hsmctl.status.commands.status import regions_of
 from hsmctl.status.commands.systemd_units import print_units
+from hsmctl.status.commands.targets import (
+    ADDRESS,
+    CONTEXTS,
+    EXPORTERS,
+    RATE,
+    REGIONS,
+    places_of,
+    print_targets,
+    probes_of,
+)
 from hsmctl.status.metrics import MetricsService
-from hsmctl.status.rules.metrics import MetricsCollection
+from hsmctl.status.rules.metrics import MetricFamily
 from hsmctl.status.status import StatusOptions
 
 _GRACE = 0.5
@@ -46,15 +61,25 @@ class MetricsWritten:
     "hsmctl -c prod metrics serve --count 1",
     "hsmctl -c prod metrics serve --listen 127.0.0.1:9556 --every 2m --regions eu-central-1,us-east-1 --count 2",
 )
-@click.option(
-    "--listen", metavar="ADDRESS:PORT", default="127.0.0.1:9555", show_default=True, help="Address to listen on."
-)
+@click.option("--listen", metavar="ADDRESS:PORT", default=ADDRESS, show_default=True, help="Address to listen on.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
 @click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit of a collection.")
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
-@click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
-@click.option("--contexts", metavar="C1,C2", help="Contexts to check.")
+@REGIONS
+@CONTEXTS
 @click.option("--count", type=click.IntRange(min=1), help="Stop after this many collections.")
+@click.option("--probe-only", is_flag=True, help="Read only the clusters that are asked for at /probe.")
+@EXPORTERS
+@click.option(
+    "--rate",
+    type=click.IntRange(1, 1000),
+    default=RATE,
+    show_default=True,
+    help="Requests a second for probes, to each service of an account and region, from all exporters together.",
+)
+@click.option(
+    "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True, help="Log format."
+)
 def serve_metrics(
     session: Session,
     listen: str,
@@ -64,25 +89,32 @@ def serve_metrics(
     regions: str | None,
     contexts: str | None,
     count: int | None,
+    exporters: str | None,
+    rate: int,
+    log_format: str,
+    *,
+    probe_only: bool,
 ) -> int:
     """Serve metrics to Prometheus until Ctrl-C or SIGTERM; by default only on this machine.
 
     The results of `hsmctl status` are collected in the background, so a scrape never waits for AWS;
     hsmctl_collection_age_seconds gives their age. There is no login and no TLS: anyone who can reach the port
-    can read the ids of your clusters.
+    can read the ids of your clusters. `hsmctl help fleets` explains /probe and /targets.
     """
     address, port = _parse_listen_address(listen)
-    service = _service(session, regions, contexts, max_age, deadline)
-    facade = session.hsmctl
-    with _until_sigterm(), facade.exporter.serve(address, port, service.families) as (where, there):
-        session.out.say(f"metrics at http://{where}:{there}/metrics, collected every {every:g} s")
-        done = 0
-        while count is None or done < count:
-            began = facade.clock.monotonic()
-            _print_errors(session, service, service.collect())
-            done += 1
-            if done != count:
-                facade.clock.sleep(max(0.0, every - (facade.clock.monotonic() - began)))
+    log = log_as_json().log if log_format == "json" else lambda _, text: session.out.say(text)
+    service = None if probe_only else _service(session, regions, contexts, max_age, deadline)
+    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), seconds=deadline)
+    probes = probes_of(session, places_of(session, regions, contexts), options, exporters, every=every, rate=rate)
+
+    def families() -> tuple[MetricFamily, ...]:
+        return *(service.families() if service else ()), *probes.families()
+
+    with _until_sigterm(), closing(probes), session.unbound.exporter.serve(address, port, families, probes) as at:
+        log(logging.INFO, f"metrics at http://{at[0]}:{at[1]}/metrics, collected every {every:g} s")
+        for _ in _rounds(session.unbound.clock, every, count):
+            for text in _collect(service) if service else ():
+                log(logging.WARNING, text)
     return ExitCode.OK
 
 
@@ -96,8 +128,8 @@ def serve_metrics(
     "--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit; what is missing then is unknown."
 )
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
-@click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
-@click.option("--contexts", metavar="C1,C2", help="Contexts to check.")
+@REGIONS
+@CONTEXTS
 def write_metrics(
     session: Session, out: Path, deadline: float, max_age: float, regions: str | None, contexts: str | None
 ) -> int:
@@ -122,7 +154,17 @@ def write_metrics(
     return session.show(WRITE, written, code=code if written.places_read else ExitCode.UNKNOWN)
 
 
-noun = Noun("metrics", "Export cluster status to Prometheus.", serve_metrics, write_metrics, print_units)
+noun = Noun(
+    "metrics",
+    "Export cluster status to Prometheus.",
+    serve_metrics,
+    write_metrics,
+    print_targets,
+    print_rules,
+    print_dashboard,
+    print_units,
+    print_container,
+)
 
 
 def _service(
@@ -138,13 +180,20 @@ def _service(
     )
 
 
-def _print_errors(session: Session, service: MetricsService, found: MetricsCollection) -> None:
-    """Print to standard error what could not be read."""
-    for place in found.places:
-        if not place.read:
-            session.out.say(f"{place.labels['region']} could not be read")
-    for error in service.errors():
-        session.out.say(f"unknown: {error}")
+def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
+    """Yield once in each interval, `count` times or forever."""
+    for number in itertools.count(1):
+        began = clock.monotonic()
+        yield number
+        if number == count:
+            return
+        clock.sleep(max(0.0, every - (clock.monotonic() - began)))
+
+
+def _collect(service: MetricsService) -> list[str]:
+    """Read all regions; returns what could not be read."""
+    unread = [f"{place.labels['region']} could not be read" for place in service.collect().places if not place.read]
+    return [*unread, *(f"unknown: {error}" for error in service.errors())]
 
 
 def _parse_listen_address(text: str) -> tuple[str, int]:

@@ -18,6 +18,7 @@ from hsmctl.cli.view import Page, View
 _FILE = Path("/var/lib/prometheus/node-exporter/hsmctl.prom")
 _NAME = "hsmctl-metrics"
 _USER = "hsmctl"
+_WITHOUT_HOME = (None, "nobody")
 _HOMES = ("/home", "/root", "/run/user")
 """What ProtectHome=yes hides."""
 _HARDENED = """\
@@ -68,6 +69,7 @@ class UnitOptions:
     "unit",
     "hsmctl -c prod metrics unit",
     "hsmctl -c prod metrics unit --serve --user monitoring",
+    "hsmctl -c prod metrics unit --serve --user nobody -- --probe-only --log-format json",
     "hsmctl -c prod metrics unit --file /srv/textfiles/hsmctl.prom --every 2m",
 )
 @click.option(
@@ -82,23 +84,43 @@ class UnitOptions:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write the unit files to this folder.",
 )
-def print_units(session: Session, file: Path, every: float, user: str | None, out: Path | None, *, serve: bool) -> int:
+@click.argument("options", nargs=-1, metavar="[-- OPTION...]")
+def print_units(
+    session: Session,
+    file: Path,
+    every: float,
+    user: str | None,
+    out: Path | None,
+    options: tuple[str, ...],
+    *,
+    serve: bool,
+) -> int:
     """Print a hardened systemd service and its timer, for /etc/systemd/system.
 
     The service uses the context, profile and region given here. Without --user it runs as the user hsmctl (with
     --serve: as a temporary user made by systemd), reads /etc/hsmctl/config.toml and uses the credentials of the
-    machine's role.
+    machine's role; so does --user nobody. Options after -- are passed to `metrics serve` or `metrics write`.
     """
     if not file.is_absolute():
         raise UsageError(f"--file {file}", "a service needs an absolute path", f"--file {_FILE}")
-    if user is None:
+    if user in _WITHOUT_HOME:
         _check_readable(Path(sys.argv[0]), *([] if serve else [file]))
-    words = _command_line(session, file, every, serve=serve)
+    words = [*_command_line(session, file, every, serve=serve), *options]
+    _check_options(["serve", *options] if serve else ["write", str(file), *options])
+    if not all(word.isprintable() for word in (*words, user or "")):
+        raise UsageError("a name or an option", "it has a control character", "remove it")
     wanted = UnitOptions(command=shlex.join(words), writes=None if serve else file, every=every, user=user)
     units = (_service(wanted),) if serve else (_service(wanted), _timer(wanted))
     if out is not None:
         _write(out, units)
     return session.show_local(UNIT, units)
+
+
+def _check_options(words: list[str]) -> None:
+    """Refuse options now with which the service would not start."""
+    noun = click.get_current_context().parent
+    if noun and isinstance(noun.command, click.Group) and (command := noun.command.get_command(noun, words[0])):
+        command.make_context(words[0], words[1:], parent=noun)
 
 
 def _check_readable(*paths: Path) -> None:
@@ -141,7 +163,7 @@ def _service(wanted: UnitOptions) -> UnitFile:
             else ["TimeoutStartSec=120", "SuccessExitStatus=3 6"]
         ),
         *([] if wanted.writes is None else [f"ReadWritePaths={wanted.writes.parent}"]),
-        *_HARDENED.format(home="yes" if wanted.user is None else "read-only").splitlines(),
+        *_HARDENED.format(home="yes" if wanted.user in _WITHOUT_HOME else "read-only").splitlines(),
         *(["", "[Install]", "WantedBy=multi-user.target"] if wanted.writes is None else []),
     ]
     return UnitFile(name=f"{_NAME}.service", text="\n".join(lines) + "\n")
@@ -154,9 +176,9 @@ def _user_settings(wanted: UnitOptions) -> list[str]:
     which can be given access to the folder.
     """
     settings = ["StateDirectory=hsmctl", "StateDirectoryMode=0700", "Environment=HSMCTL_STATE_HOME=%S/hsmctl"]
-    if wanted.user is not None:
+    if wanted.user not in _WITHOUT_HOME:
         return [f"User={wanted.user}", *settings]
-    user = "DynamicUser=yes" if wanted.writes is None else f"User={_USER}"
+    user = "DynamicUser=yes" if wanted.writes is None and not wanted.user else f"User={wanted.user or _USER}"
     return [user, *settings, "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml"]
 
 

@@ -15,7 +15,7 @@ from typing import Any
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
 CONNECTIONS = 32
-"""Connections at the same time; Prometheus needs one. Further ones are closed at once."""
+"""Connections at the same time. Further ones are closed at once."""
 SECONDS = 10.0
 """Time limit of a connection."""
 
@@ -36,7 +36,9 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
     """A server with a limited number of connections, which are closed after a time limit."""
 
     daemon_threads = True
+    request_queue_size = 128
     seconds = SECONDS
+    connections = CONNECTIONS
 
     def __init__(self, address: tuple[str, int], handler: type[WSGIRequestHandler]) -> None:
         self._began: dict[object, float] = {}
@@ -56,7 +58,7 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
 
     def verify_request(self, request: Any, client_address: Any) -> bool:  # noqa: ANN401, ARG002 - the library's
         """Whether there is room for one more connection."""
-        if len(self._began) >= CONNECTIONS:
+        if len(self._began) >= self.connections:
             return False
         self._began[request] = time.monotonic()
         return True

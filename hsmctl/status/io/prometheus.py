@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.private_files import write_atomically
+from hsmctl.status.probes import WAITING, Probes
 from hsmctl.status.rules.metrics import MetricFamily
 
 if TYPE_CHECKING:
@@ -22,27 +23,29 @@ class PrometheusExporter:
     """status.ports.Exporter."""
 
     @contextmanager
-    def serve(self, address: str, port: int, read: Callable[[], Sequence[MetricFamily]]) -> Iterator[tuple[str, int]]:
+    def serve(
+        self, address: str, port: int, read: Callable[[], Sequence[MetricFamily]], probes: Probes | None = None
+    ) -> Iterator[tuple[str, int]]:
         """Serve metrics until the context ends; yields the address and port."""
         from prometheus_client import make_wsgi_app
 
         from hsmctl.status.io.metrics_server import metrics_server
+        from hsmctl.status.io.probe_pages import ProbePages
 
+        own = make_wsgi_app(_registry(read))
         try:
-            server = metrics_server(address, port, make_wsgi_app(_registry(read)))
+            server = metrics_server(address, port, ProbePages(probes, _exposition, own) if probes else own)
         except OSError as error:
             why = error.strerror or str(error)
             raise Conflict(f"{address}:{port}", why, "--listen 127.0.0.1:9555, or another port") from error
+        server.connections += WAITING if probes else 0
         with server.running():
             yield str(server.server_address[0]), server.server_port
 
     def write(self, path: Path, families: Sequence[MetricFamily]) -> int:
         """Write the file in one step, never half of it; returns the number of series."""
-        from prometheus_client import generate_latest
-
-        text = generate_latest(_registry(lambda: families))
         try:
-            write_atomically(path, text, _MODE)
+            write_atomically(path, _exposition(families), _MODE)
         except OSError as error:
             raise UsageError(str(path), error.strerror or str(error), "name a folder that you may write to") from error
         return sum(len(family.samples) for family in families)
@@ -61,6 +64,12 @@ class _Collector:
     def describe(self) -> Iterable[Metric]:
         """Nothing: the series are only known once they are read."""
         return ()
+
+
+def _exposition(families: Sequence[MetricFamily]) -> bytes:
+    from prometheus_client import generate_latest
+
+    return generate_latest(_registry(lambda: families))
 
 
 def _registry(read: Callable[[], Sequence[MetricFamily]]) -> CollectorRegistry:

@@ -1,0 +1,93 @@
+"""`metrics rules`, `dashboard` and `container`: the files that a monitoring system needs."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.file_errors import explained
+from hsmctl.base.json_encoding import indented
+from hsmctl.base.private_files import write_atomically
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import View
+from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
+from hsmctl.status.rules.dashboard import dashboard
+
+OUT = click.option(
+    "--out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Write or replace this file."
+)
+_CONTAINER = """\
+# In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
+FROM python:3.11-slim AS build
+COPY pyproject.toml README.md scripts/constraints.txt /source/
+COPY hsmctl /source/hsmctl
+COPY screens /source/screens
+RUN python -m venv /opt/hsmctl && /opt/hsmctl/bin/pip install --constraint /source/constraints.txt /source
+
+FROM python:3.11-slim
+COPY --from=build /opt/hsmctl /opt/hsmctl
+RUN install --directory --owner 65534 --group 65534 --mode 700 /var/lib/hsmctl
+ENV HSMCTL_CONFIG=/etc/hsmctl/config.toml HSMCTL_STATE_HOME=/var/lib/hsmctl AWS_CONFIG_FILE=/etc/hsmctl/aws-config
+VOLUME /var/lib/hsmctl
+# nobody, as a number so that Kubernetes can check runAsNonRoot
+USER 65534:65534
+EXPOSE 9555
+ENTRYPOINT ["/opt/hsmctl/bin/hsmctl", "metrics", "serve", "--listen", "0.0.0.0:9555", "--log-format", "json"]
+CMD ["--probe-only"]
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class MonitoringFile:
+    """A file for a monitoring system."""
+
+    text: str
+    file: str | None
+    """Where it was written."""
+
+
+@verb("rules", "hsmctl metrics rules", "hsmctl metrics rules --runbook https://wiki.example.com/hsm --out hsmctl.yml")
+@click.option("--runbook", metavar="URL", help="Your copy of `hsmctl help runbook`. Default: the exporter's /runbook.")
+@OUT
+def print_rules(session: Session, runbook: str | None, out: Path | None) -> int:
+    """Print alert rules for Prometheus, each with a link to its runbook."""
+    if runbook is not None and not (re.fullmatch(r"https?://[^\s#{}]+", runbook) and runbook.isascii()):
+        raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
+    return show_file(session, rules_file(runbook or OWN_RUNBOOK), out)
+
+
+@verb("dashboard", "hsmctl metrics dashboard --out cloudhsm.json")
+@OUT
+def print_dashboard(session: Session, out: Path | None) -> int:
+    """Print a dashboard to import into Grafana."""
+    return show_file(session, indented(dashboard()) + "\n", out)
+
+
+@verb("container", "hsmctl metrics container --out Containerfile")
+@OUT
+def print_container(session: Session, out: Path | None) -> int:
+    """Print a container file for an exporter that runs as nobody."""
+    return show_file(session, _CONTAINER, out)
+
+
+def show_file(session: Session, text: str, out: Path | None, code: int = ExitCode.OK) -> int:
+    """Print a text, or write it in one step to a file that everybody can read."""
+    if out is not None:
+        with explained(out, "written"):
+            if out.exists() and not out.is_file():
+                raise UsageError(f"--out {out}", "not a regular file", "leave out --out to print the text")
+            write_atomically(out.resolve(), text.encode(), 0o644)
+    return session.show_local(FILE, MonitoringFile(text, str(out) if out else None), code=code)
+
+
+FILE: View[MonitoringFile] = View(
+    schema="metrics.file@1",
+    document=MonitoringFile,
+    lines=lambda shown, _: [f"{shown.file} written"] if shown.file else shown.text.splitlines(),
+    names=lambda shown: [shown.file] if shown.file else [],
+)

@@ -1,0 +1,121 @@
+"""`metrics targets`, and the probes that it shares with `metrics serve`."""
+
+from __future__ import annotations
+
+import re
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.cli.session import ALL, Session, split_names
+from hsmctl.cli.verb import Seconds, verb
+from hsmctl.status.batch_reader import BatchReader
+from hsmctl.status.commands.monitoring_files import OUT, show_file
+from hsmctl.status.pacing import Pacing, RequestQuota
+from hsmctl.status.probes import Probes
+from hsmctl.status.region_collector import RegionCollector
+from hsmctl.status.status import StatusOptions
+
+if TYPE_CHECKING:
+    from hsmctl.base.settings import Settings
+
+ADDRESS = "127.0.0.1:9555"
+RATE = 10
+"""Requests a second, by default; CloudHSM documents no limit."""
+REGIONS = click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
+CONTEXTS = click.option("--contexts", metavar="C1,C2", help="Contexts to check.")
+EXPORTERS = click.option(
+    "--exporters", metavar="HOST:PORT,…", help="All exporters that share the clusters, as Prometheus reaches them."
+)
+
+
+@verb(
+    "targets",
+    "hsmctl -c prod metrics targets",
+    "hsmctl -c prod metrics targets --regions all --exporters mon1:9555,mon2:9555 --out hsmctl.json",
+)
+@REGIONS
+@CONTEXTS
+@EXPORTERS
+@OUT
+@click.option("--deadline", type=Seconds(), default="60s", show_default=True, help="Time limit.")
+def print_targets(
+    session: Session,
+    regions: str | None,
+    contexts: str | None,
+    exporters: str | None,
+    out: Path | None,
+    deadline: float,
+) -> int:
+    """Print a target for each cluster, for Prometheus's file discovery.
+
+    A region that cannot be listed becomes one target for all its clusters. The exit code is then 6, or 3 if no region
+    was listed.
+    """
+    places, options = places_of(session, regions, contexts), StatusOptions(seconds=deadline)
+    with closing(probes_of(session, places, options, exporters, every=deadline, rate=RATE)) as probes:
+        targets = probes.targets(ADDRESS, max(1.0, deadline - session.lived()))
+    failed = [each.labels["instance"] for each in targets if "__param_cluster" not in each.labels]
+    for name in failed:
+        session.out.say(f"{name} could not be listed")
+    code = ExitCode.OK if not failed else ExitCode.PARTIAL if len(failed) < len(places) else ExitCode.UNKNOWN
+    return show_file(session, indented(encoded(targets)) + "\n", out, code)
+
+
+def places_of(session: Session, regions: str | None, contexts: str | None) -> list[Settings]:
+    """The settings of each context in each region: those named, all, or the context's own."""
+    wanted, names = [*dict.fromkeys(split_names(regions))], dict.fromkeys(split_names(contexts))
+    return [
+        session.in_region(facade, region).settings
+        for facade in (map(session.elsewhere, names) if names else [session.hsmctl])
+        for region in (facade.aws.regions() if wanted == [ALL] else wanted or [facade.aws.plane.region])
+    ]
+
+
+def probes_of(
+    session: Session,
+    places: list[Settings],
+    options: StatusOptions,
+    exporters: str | None,
+    *,
+    every: float,
+    rate: float,
+) -> Probes:
+    """Probes of these places; `rate` counts for all exporters together."""
+    clock, addresses = session.unbound.clock, exporter_addresses(exporters)
+    pacing, regions = Pacing(clock, rate / max(1, len(addresses))), []
+    for place in places:
+        context = place.context
+        labels = {"environment": str(context.kind), "context": context.name, "region": context.region or ""}
+        regions.append(RegionCollector(labels, partial(_paced_reader, session, place, options, pacing), clock, every))
+    return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses)
+
+
+def exporter_addresses(text: str | None) -> tuple[str, ...]:
+    """The addresses in the value of --exporters, each once.
+
+    Raises:
+        UsageError: one is not HOST:PORT.
+    """
+    addresses = tuple(dict.fromkeys(each.strip() for each in split_names(text)))
+    for address in addresses:
+        found = re.fullmatch(r"(?:[\w.-]+|\[[0-9A-Fa-f:.]+\]):(\d{1,5})", address, re.ASCII)
+        if not (found and 0 < int(found[1]) < 65_536):
+            raise UsageError(f"--exporters {address}", "it is not HOST:PORT", "--exporters mon1:9555,mon2:9555")
+    return addresses
+
+
+def _paced_reader(session: Session, place: Settings, options: StatusOptions, pacing: Pacing) -> BatchReader:
+    facade, context = session.connected(place), place.context
+    reader = BatchReader(facade.status, options)
+
+    def wait(service: str) -> None:
+        pacing.wait(RequestQuota(context.account_id or reader.account, context.region or "", service))
+
+    facade.aws.before_request = wait
+    return reader

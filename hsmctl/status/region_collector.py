@@ -1,0 +1,163 @@
+"""Keeps the status of the clusters of one region fresh for as long as somebody probes them.
+
+Each region has a thread of its own, so a region that hangs delays no other.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from functools import cached_property
+from threading import Condition, Thread
+
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.ports import Clock
+from hsmctl.status.batch_reader import BatchReader
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.targets import BATCH
+
+LISTING = ""
+"""Is asked for like a cluster, and stands for the list of the region's clusters."""
+FORGET_SECONDS = 600.0
+"""What nobody has asked for in this time is not read any more."""
+_LISTING_SECONDS = 300.0
+_MOST_CLUSTERS = 10_000
+_MOST_WAITING = 8
+"""Requests that may wait for a first result; further ones are answered at once."""
+
+_logger = logging.getLogger("hsmctl.metrics")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Collected:
+    """The last reading of one cluster, or of the listing."""
+
+    at: datetime
+    took: timedelta
+    read: bool
+    """Whether AWS answered."""
+    status: ClusterStatus | None
+    due: float
+    """The monotonic time of the next reading."""
+
+
+class RegionCollector:
+    """One region of a context; any thread may use it."""
+
+    def __init__(
+        self, labels: Mapping[str, str], reader: Callable[[], BatchReader], clock: Clock, every: float
+    ) -> None:
+        """`reader` is called when the first request arrives."""
+        self.labels = labels
+        self.listed: Sequence[str] | None = None
+        """The clusters of the last listing that succeeded."""
+        self._new_reader, self._clock, self._every = reader, clock, every
+        self._changed = Condition()
+        self._asked_at: dict[str, float] = {}
+        self._results: dict[str, Collected] = {}
+        self._waiting = 0
+        self._running = False
+
+    def results(self, names: Sequence[str], seconds: float) -> list[Collected | None]:
+        """The last reading of each cluster; waits this long only for those that were never read.
+
+        Raises:
+            UsageError: too many clusters are asked for.
+        """
+        with self._changed:
+            self._ask(names)
+            if self._waiting < _MOST_WAITING:
+                self._waiting += 1
+                self._changed.wait_for(lambda: all(name in self._results for name in names), seconds)
+                self._waiting -= 1
+            return [self._results.get(name) for name in names]
+
+    def size(self) -> int:
+        """The number of clusters that are kept fresh."""
+        with self._changed:
+            return len(self._asked_at.keys() - {LISTING})
+
+    def stop(self) -> None:
+        """Forget all clusters, which ends the thread."""
+        with self._changed:
+            self._asked_at.clear()
+            self._changed.notify_all()
+
+    def _ask(self, names: Sequence[str]) -> None:
+        new = [name for name in names if name not in self._asked_at]
+        if len(self._asked_at) + len(new) > _MOST_CLUSTERS:
+            raise UsageError("too many clusters", f"at most {_MOST_CLUSTERS:,} in a region", "add exporters")
+        self._asked_at |= dict.fromkeys(names, self._clock.monotonic())
+        if new or any(self._wait_for(name) <= 0 for name in names):
+            self._changed.notify_all()
+        if not self._running:
+            self._running = True
+            Thread(target=self._run, name=f"collector {self.labels['region']}", daemon=True).start()
+
+    def _run(self) -> None:
+        try:
+            while names := self._next_batch():
+                self._collect(names)
+        finally:
+            with self._changed:
+                self._running = False
+                self._results.clear()
+
+    def _next_batch(self) -> list[str]:
+        """Wait until something is due, and fill its batch with what is due next; empty when nothing is asked for."""
+        with self._changed:
+            while names := sorted(self._still_asked(), key=self._wait_for):
+                if (pause := self._wait_for(names[0])) <= 0:
+                    return self._batch_of(names)
+                self._changed.wait(pause)
+            return []
+
+    def _batch_of(self, names: Sequence[str]) -> list[str]:
+        if names[0] == LISTING:
+            return [LISTING]
+        return [name for name in names if name != LISTING and self._wait_for(name) <= self._every / 2][:BATCH]
+
+    def _still_asked(self) -> list[str]:
+        oldest = self._clock.monotonic() - max(FORGET_SECONDS, 2 * self._every)
+        self._asked_at = {name: at for name, at in self._asked_at.items() if at > oldest}
+        self._results = {name: found for name, found in self._results.items() if name in self._asked_at}
+        return list(self._asked_at)
+
+    def _wait_for(self, name: str) -> float:
+        """Seconds until a reading is due; a first one counts as one round late, so that it displaces none for long."""
+        return self._results[name].due - self._clock.monotonic() if name in self._results else -self._every
+
+    def _collect(self, names: Sequence[str]) -> None:
+        began, found, read = self._clock.monotonic(), dict[str, ClusterStatus](), True
+        try:
+            found = self._read(names)
+        except HsmctlError as error:
+            read = False
+            self._log(logging.WARNING, f"not read: {error}")
+        at, took = self._clock.now(), timedelta(seconds=self._clock.monotonic() - began)
+        due = began + (max(_LISTING_SECONDS, self._every) if read and LISTING in names else self._every)
+        with self._changed:
+            for name in names:
+                self._results[name] = Collected(at=at, took=took, read=read, status=found.get(name), due=due)
+            self._changed.notify_all()
+
+    def _read(self, names: Sequence[str]) -> dict[str, ClusterStatus]:
+        if LISTING in names:
+            self.listed = self._reader.cluster_ids()
+            return {}
+        found = self._reader.read(names)
+        self._log(logging.INFO, f"clusters read: {len(found)}")
+        if missing := sorted({*names} - found.keys()):
+            self._log(logging.WARNING, f"not found: {', '.join(missing)}")
+        for text in dict.fromkeys(str(error) for each in found.values() for error in each.errors):
+            self._log(logging.WARNING, f"unknown: {text}")
+        return found
+
+    @cached_property
+    def _reader(self) -> BatchReader:
+        return self._new_reader()
+
+    def _log(self, level: int, text: str) -> None:
+        _logger.log(level, "%s/%s: %s", self.labels["context"], self.labels["region"], text, extra=self.labels)

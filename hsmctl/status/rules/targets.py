@@ -1,0 +1,40 @@
+"""Targets for Prometheus's file and HTTP discovery: which exporter is probed for which cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+
+BATCH = 25
+"""Clusters that are read together: one page of DescribeClusters."""
+
+
+@dataclass(frozen=True, slots=True)
+class TargetGroup:
+    """One entry of a target list, in Prometheus's format."""
+
+    targets: tuple[str, ...]
+    labels: Mapping[str, str]
+
+
+def region_targets(
+    context: str, region: str, clusters: Sequence[str] | None, exporters: Sequence[str]
+) -> Iterator[TargetGroup]:
+    """A target for each cluster. A region that could not be listed (None) is a target itself, so that it alerts.
+
+    The clusters of a small region go to one exporter, which reads them together.
+    """
+    small = len(clusters or ()) <= BATCH
+    for cluster in ("",) if clusters is None else clusters:
+        asked = {
+            name: value for name, value in (("context", context), ("region", region), ("cluster", cluster)) if value
+        }
+        exporter = _chosen(f"{context}/{region}" if small else cluster, exporters)
+        labels = {"__metrics_path__": "/probe", "instance": "/".join(asked.values()), "exporter": exporter}
+        yield TargetGroup((exporter,), labels | {f"__param_{name}": value for name, value in asked.items()})
+
+
+def _chosen(name: str, exporters: Sequence[str]) -> str:
+    """Rendezvous hashing: when an exporter comes or goes, only its own targets move."""
+    return max(exporters, key=lambda exporter: sha256(f"{exporter} {name}".encode()).digest())

@@ -1,0 +1,68 @@
+"""Rules, runbook, dashboard, target list, units and logs fit the metrics and each other."""
+
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from command_run import hsmctl
+from world import CLUSTER, World
+
+from hsmctl import status
+from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.status.io.probe_pages import RUNBOOK
+from hsmctl.status.rules.alerts import FINDING_ALERTS
+from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
+
+
+def test_every_topic_has_an_alert_and_every_alert_a_runbook():
+    assert {t for each in FINDING_ALERTS if StatusSeverity.WARNING in each.severities for t in each.topics} == {
+        *StatusTopic
+    }
+    rules = hsmctl(World(), "metrics", "rules", "--runbook", "https://wiki/hsm").out
+    assert {*re.findall(r"https://wiki/hsm#(\w+)", rules)} == {*re.findall(r"## (\w+)", RUNBOOK.read_text().lower())}
+
+
+@pytest.mark.parametrize("verb", ["rules", "dashboard"])
+def test_only_metrics_that_exist_are_used(verb):
+    source = "".join(
+        (Path(status.__file__).parent / f"{name}.py").read_text() for name in ("rules/metrics", "probes", "pacing")
+    )
+    used = {name.removesuffix("_total") for name in re.findall(r"hsmctl_\w+", hsmctl(World(), "metrics", verb).out)}
+    assert set() < used <= {*re.findall(r'"(hsmctl_\w+)"', source)}
+
+
+def test_a_region_that_cannot_be_listed_stays_in_the_target_file(tmp_path):
+    def written():
+        ran = hsmctl(world, "metrics", "targets", "--exporters", "mon1:9555", "--out", str(tmp_path / "t.json"))
+        (target,) = json.loads((tmp_path / "t.json").read_text())
+        return ran.code, target["targets"], target["labels"].get("__param_cluster")
+
+    world = World()
+    assert written() == (0, ["mon1:9555"], CLUSTER)
+    world.aws.error = Denied("no AWS credentials")
+    assert written() == (ExitCode.UNKNOWN, ["mon1:9555"], None)
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["targets --exporters http://mon1", "rules --runbook wiki", "serve --rate 0", "unit --user a -- --probe-only"],
+)
+def test_wrong_options_are_refused(line):
+    assert hsmctl(World(), "metrics", *line.split()).code == ExitCode.USAGE
+
+
+def test_logs_are_json_without_secrets():
+    world = World()
+    world.estate.stores_error = Denied("kms denied", 'password="hunter two"\nsecond line')
+    ran = hsmctl(world, "metrics", "serve", "--listen", "127.0.0.1:0", "--count", "1", "--log-format", "json")
+    assert [json.loads(line)["level"] for line in ran.err.splitlines()] == ["info", "warning"]
+    assert "hunter" not in ran.err
+
+
+def test_a_unit_for_nobody_needs_no_home(monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["/bin/true"])
+    lines = hsmctl(World(), "metrics", "unit", "--serve", "--user", "nobody", "--", "--probe-only").out.splitlines()
+    assert {"User=nobody", "ProtectHome=yes", "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml"} <= {*lines}
+    assert "ExecStart=/bin/true metrics serve --every 60s --probe-only" in lines
