@@ -245,10 +245,7 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
 def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
     """What remains to be done afterwards: an approver must register again, and KMS must know its user's password."""
     approver = f"{effects.loses} must register as an approver again afterwards: hsmctl quorum register {effects.loses}"
-    kms = (
-        "KMS must know the password of its user before it can connect: aws kms update-custom-key-store, then aws kms "
-        "connect-custom-key-store"
-    )
+    kms = "KMS must know this password before it can connect: hsmctl kms store repair --ask-password"
     return (*((approver,) if effects.loses else ()), *((kms,) if effects.user == KMS_USER else ()))
 
 

@@ -161,7 +161,7 @@ class ChangePreconditions:
             return
         for store in stores:
             if store.cluster_id == cluster_id and store.state != "disconnected":
-                way_out = f"aws kms disconnect-custom-key-store --custom-key-store-id {store.store_id}"
+                way_out = f"hsmctl kms store disconnect {store.store_id}"
                 check_may_touch(KMS_USER, key_store=store.name, way_out=way_out)
 
 

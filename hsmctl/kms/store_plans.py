@@ -101,20 +101,14 @@ class StorePlans:
             UsageError: the other cluster is its own.
         """
         code = steps.last_error(store, self.journal)
-        cluster = self._cluster_after_repair(store, code, to, asked=password is not None)
+        cluster = self._cluster_after_repair(store, code, to, asked=password is KmsPassword.NEW)
         facts = self.checks.facts(cluster, access.host)
         login = preflight.user_can_log_in(facts, "leave out --ask-password")
         if password is None and (code in NEEDS_PASSWORD or not (login.holds or login.unknown)):
             password = KmsPassword.NEW
         required = (*preflight.cluster_requirements(facts, 2 if to else 1), preflight.user_suits(facts))
         required += () if password is KmsPassword.NEW else (login,)
-        planned = (
-            *(steps.disconnect_steps(store) if store.state != DISCONNECTED else ()),
-            *((steps.move_step(store, to.cluster_id),) if to else ()),
-            *((self._set_password(access),) if password is KmsPassword.NEW else ()),
-            *((steps.give_password_step(store, access, typed=password is KmsPassword.ASK),) if password else ()),
-            *steps.connect_steps(store),
-        )
+        planned = tuple(self._repair_steps(store, access, password))
         safety = (*self._no_outage(store), *(self._can_move(store, to) if to else ()))
         plan = self._plan(f"repair key store {store.name}", cluster.cluster_id, planned, _waivable(required), safety)
         return replace(plan, warnings=(*_repair_warnings(code, to), *plan.warnings))
@@ -126,6 +120,19 @@ class StorePlans:
         stays = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser stay"
         plan = self._plan(f"delete key store {store.name}", None, (steps.delete_step(store),), (empty,))
         return replace(plan, subject=store.store_id, warnings=(*plan.warnings, stays))
+
+    def _repair_steps(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None) -> Iterator[Step]:
+        if store.state == CONNECTED and password is KmsPassword.NEW:
+            yield steps.login_step(access)
+        if store.state != DISCONNECTED:
+            yield from steps.disconnect_steps(store)
+        if access.cluster_id != store.cluster_id:
+            yield steps.move_step(store, access.cluster_id)
+        if password is KmsPassword.NEW:
+            yield self._set_password(access)
+        if password is not None:
+            yield steps.give_password_step(store, access, typed=password is KmsPassword.ASK)
+        yield from steps.connect_steps(store)
 
     def _cluster_after_repair(self, store: KeyStore, code: str, to: Cluster | None, *, asked: bool) -> Cluster:
         has_state(store, FAILED, DISCONNECTED, *((CONNECTED,) if asked or to else ())).check()

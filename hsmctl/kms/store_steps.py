@@ -51,6 +51,11 @@ def set_password_step(access: AdminAccess, ready: tuple[Precondition, ...]) -> S
     return replace(access.step(Action.SET_KMS_USER, _SET_PASSWORD), preconditions=ready)
 
 
+def login_step(access: AdminAccess) -> Step:
+    """Log the admin in once, so that an outage does not begin with a password that turns out to be wrong."""
+    return access.step(Action.PROVE_LOGIN, f"check that {access.admin} can log in", Effect.WAIT)
+
+
 def create_step(name: str, anchor: str, access: AdminAccess, *, typed: bool) -> Step:
     """Create the key store, with the password that is typed or was just set."""
     says = f"create key store {name} on {access.cluster_id}, disconnected"
@@ -129,6 +134,7 @@ class StoreRunners:
     def runners(self) -> Mapping[Action, Runner]:
         """The runner of each action."""
         return {
+            Action.PROVE_LOGIN: Runner(self._log_in),
             Action.SET_KMS_USER: Runner(self._set_password, repeat),
             Action.CREATE_STORE: Runner(self._create, self._created, late=self.late),
             Action.GIVE_PASSWORD: Runner(self._give_password, repeat),
@@ -144,6 +150,10 @@ class StoreRunners:
     def read_state(self, before: Precondition, _: Found) -> Precondition:
         """Check the state of a key store again."""
         return has_state(self.checks.find(before.inputs["store_id"]), *before.inputs["states"].split())
+
+    def _log_in(self, step: Step, _: Found) -> Wait[Found]:
+        yield from self.admins.act(step, None, lambda *_: None)
+        return {}
 
     def _set_password(self, step: Step, _: Found) -> Wait[Found]:
         cluster_id, host, role = step.inputs["cluster_id"], step.inputs["host"], Role.CRYPTO_USER

@@ -218,11 +218,11 @@ def test_the_user_of_kms_is_made_and_changed_while_its_key_store_is_disconnected
     world = with_key_store(World(), "disconnected")
     made = hsmctl(world, "user", "create", "kmsuser", "--role", "crypto-user", folder=tmp_path)
     assert (made.code, held(world, "kmsuser")) == (ExitCode.OK, list(HSMS))
-    assert "aws kms update-custom-key-store" in made.err
+    assert "hsmctl kms store repair" in made.err
     changed = hsmctl(world, "user", "change-password", "kmsuser", folder=tmp_path)
-    assert (changed.code, "aws kms update-custom-key-store" in changed.err) == (ExitCode.OK, True)
+    assert (changed.code, "hsmctl kms store repair" in changed.err) == (ExitCode.OK, True)
     gone = hsmctl(world, "user", "delete", "kmsuser", "--confirm", END, folder=tmp_path)
-    assert (gone.code, "aws kms" in gone.err) == (ExitCode.OK, False)
+    assert (gone.code, "hsmctl kms" in gone.err) == (ExitCode.OK, False)
 
 
 @pytest.mark.parametrize("state", ["connected", "connecting", "disconnecting", "failed", "unknown"])
@@ -230,7 +230,7 @@ def test_the_user_of_kms_is_left_alone_until_its_key_store_is_disconnected(state
     world = with_key_store(World(), state)
     ran = hsmctl(world, "user", "create", "kmsuser", "--role", "crypto-user", folder=tmp_path)
     assert (ran.code, held(world, "kmsuser")) == (ExitCode.CONFLICT, [])
-    assert "aws kms disconnect-custom-key-store --custom-key-store-id cks-1" in ran.err
+    assert "hsmctl kms store disconnect cks-1" in ran.err
 
 
 def test_the_user_of_kms_is_left_alone_if_key_stores_cannot_be_read(tmp_path: Path) -> None:

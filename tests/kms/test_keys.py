@@ -76,11 +76,11 @@ def test_a_backing_key_is_an_orphan_only_if_kms_says_that_its_key_is_gone(world,
     assert backing(world, 1) == ["orphan", "elsewhere"]
 
 
-@pytest.mark.parametrize("verb", ["delete --now x", "disable"])
-def test_a_backing_key_is_not_changed_in_the_cluster(verb, world, arn):
+def test_a_backing_key_is_not_changed_in_the_cluster(world, arn):
     for held in world.tokens.held.values():
         held.append(aes(arn))
-    assert "belongs to KMS" in world.run(f"key {verb} {arn}", 5).err
+    for line in (f"delete {arn} --now x", f"disable {arn}", f"rename {arn} other"):
+        assert "belongs to KMS" in world.run(f"key {line}", 5).err
 
 
 def test_usage_counts_the_cryptographic_calls_of_this_key_and_says_how_far_it_saw(world, arn):
@@ -110,7 +110,7 @@ def test_bad_input_is_named(world, arn):
         ("disable invoice", 5, "no KMS key alias/invoice"),
         ("undelete invoices", 5, "its state is Enabled"),
         ("import --from k --expires 6m", 2, "not a time such as 90d"),
-        ("import --from k --expires 99999999999d", 2, "not a time such as 90d"),
+        ("import --from k --expires soon", 2, "not a time such as 90d"),
         ("import --from k --expires never --into invoices --alias b", 2, "are for new keys"),
     ):
         assert says in world.run(f"kms key {line}", code).err

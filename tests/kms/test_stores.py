@@ -182,6 +182,13 @@ def test_what_enabled_keys_need_is_not_taken_away(world):
     world.run("kms store disconnect --allow-outage planned")
 
 
+def test_a_wrong_password_of_the_admin_does_not_begin_an_outage(world):
+    for users in world.connected().consoles.cluster.users.values():
+        users["admin"] = replace(users["admin"], password="another one")
+    world.run("kms store repair --new-password", 4)
+    assert world.store["ConnectionState"] == "CONNECTED"
+
+
 def test_a_key_store_moves_only_to_a_clone_whose_backup_has_its_keys(world):
     world.connected().run("kms key create --alias invoices")
     repair = "kms store repair --allow-outage x"

@@ -149,7 +149,7 @@ def check_password(password: str) -> None:
         )
 
 
-def check_may_touch(name: str, *, key_store: str | None, way_out: str = "aws kms describe-custom-key-stores") -> None:
+def check_may_touch(name: str, *, key_store: str | None, way_out: str = "hsmctl kms store list") -> None:
     """Refuse changes of users that AWS manages.
 
     `key_store` is the KMS key store that uses the cluster; None if there is none, empty if unknown. A disconnected key

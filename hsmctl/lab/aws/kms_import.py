@@ -96,10 +96,18 @@ def _unwrapped(token: Members, data: bytes) -> bytes:
     size = private.key_size // 8
     try:
         if token["algorithm"].startswith("RSA_AES"):
-            return aes_key_unwrap_with_padding(private.decrypt(data[:size], padding), data[size:])
+            return _without_fill(aes_key_unwrap_with_padding(private.decrypt(data[:size], padding), data[size:]))
         return bytes(private.decrypt(data, padding))
     except (ValueError, InvalidUnwrap) as error:
         raise AwsError("InvalidCiphertextException", "The key material cannot be decrypted.") from error
+
+
+def _without_fill(der: bytes) -> bytes:
+    """PKCS#8 without the zeros that SoftHSM, and so the lab's HSM, adds. Whether AWS accepts them is UNCONFIRMED."""
+    first = int.from_bytes(der[1:2])
+    header = 2 + max(0, first - 0x80)
+    end = header + (int.from_bytes(der[2:header]) or first)
+    return der[:end] + der[end:].rstrip(b"\0")
 
 
 def _digest(spec: str, material: bytes) -> str:

@@ -45,6 +45,7 @@ def in_cluster(state: KmsState, store: Entry, work: Callable[[KmsUserSession], T
     try:
         return work(_log_in(state, store))
     except ConnectionFailed as failed:
+        _log_out(state, store)
         message = f"KMS cannot use {store['CloudHsmClusterId']}: {failed.__cause__ or failed}"
         raise AwsError("KMSInvalidStateException", message) from failed
 

@@ -44,7 +44,7 @@ _AVAILABILITY = (
         _CRITICAL,
         "KMS key stores of the cluster are connected",
         "everything that KMS encrypted with them cannot be decrypted",
-        "aws kms describe-custom-key-stores",
+        "hsmctl kms store list",
         "KMS developer guide, AWS CloudHSM key stores",
     ),
     rule(

@@ -93,7 +93,7 @@ def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Stat
             brief=store.state,
             says=f"key store {store.name} is {store.state}{cause}",
             about=store.name,
-            way_out=known.next if known else "",
+            way_out=f"hsmctl kms store repair {store.store_id}" if store.state == "failed" else "",
         )
     zones = {hsm.zone for hsm in cluster.active_hsms}
     if linked and len(zones) < 2:

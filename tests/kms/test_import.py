@@ -1,0 +1,88 @@
+"""Keys of a real token go to KMS wrapped, and are the same keys there."""
+
+import secrets
+from base64 import b64decode
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+from key_token import HeldTokens
+from kms_world import KmsWorld
+
+from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.mechanism import Mechanism
+
+DAY = 86_400
+
+
+@pytest.fixture(scope="module")
+def token(tmp_path_factory):
+    held = HeldTokens(tmp_path_factory.mktemp("token"), ("alpha",))
+    with held.stack:
+        yield held["alpha"]
+
+
+@pytest.fixture
+def world(token, tmp_path):
+    world = KmsWorld(tmp_path)
+    world.tokens = SimpleNamespace(open=lambda *_: nullcontext(token))
+    yield world
+    assert not [key for key in token.inventory().keys if b"transport" in key.identity.label]
+
+
+def generate(token, label, kind=KeyKind.AES, size="256", extractable=True, **attributes):
+    name = label.encode()
+    return token.generate(
+        KeySpec(kind=kind, size=size, label=name, key_id=name, extractable=extractable, attributes=attributes)
+    )
+
+
+def test_an_aes_key_arrives_unseen_expires_and_is_renewed_only_by_itself(world, token):
+    value = secrets.token_bytes(32)
+    flags = dict.fromkeys(("extractable", "sensitive", "private", "encrypt"), True) | {"unwrap": False}
+    token.objects.create({"class": 4, "key_type": 0x1F, "label": b"kek", "id": b"k", "value": value, **flags})
+    world.lost_answers.add("ImportKeyMaterial")
+    world.run("kms key import --from kek --alias archive --expires 20d", 3)
+    world.resume()
+    assert value.hex() in (world.folder / "kms-keys.json").read_text()
+    assert value not in b64decode(dict(world.requests)["ImportKeyMaterial"]["EncryptedKeyMaterial"])
+    assert value.hex() not in str(list(world.journal.records()))
+    encrypted = world.client.encrypt(KeyId="alias/archive", Plaintext=b"secret")["CiphertextBlob"]
+    for says in ("expires on", "has no key material"):
+        world.clock.sleep(11 * DAY)
+        assert says in world.run("kms key list", 1).out
+    generate(token, "other")
+    assert "IncorrectKeyMaterial" in world.run("kms key import --from other --into archive --expires never", 5).err
+    world.run("kms key import --from kek --into archive --expires never")
+    assert world.client.decrypt(CiphertextBlob=encrypted)["Plaintext"] == b"secret"
+    assert "kek was imported into KMS key" in world.run("key delete kek --now x --dry-run").out
+
+
+def test_kms_decrypts_what_the_token_encrypted_with_an_rsa_key(world, token):
+    pair = generate(token, "rsa", KeyKind.RSA, "2048", private={"decrypt": True}, public={"encrypt": True})
+    public = next(key for key in pair if "encrypt" in key.attributes)
+    encrypted = token.uses.use("encrypt", public, Mechanism(name="RSA_PKCS_OAEP", hash="sha1"), b"secret").data
+    arn = world.data("kms key import --from rsa --expires 365d")["found"]["arn"]
+    answer = world.client.decrypt(KeyId=arn, CiphertextBlob=encrypted, EncryptionAlgorithm="RSAES_OAEP_SHA_1")
+    assert answer["Plaintext"] == b"secret"
+
+
+def test_an_ec_key_has_the_same_public_key_in_kms(world, token):
+    generate(token, "ec", KeyKind.EC, "P-384")
+    assert world.data("kms key import --from ec --for sign --expires never")["found"]["public_key"].startswith(
+        "the same"
+    )
+
+
+def test_what_kms_cannot_import_is_refused_before_a_kms_key_exists(world, token):
+    generate(token, "short", size="128")
+    generate(token, "kept", extractable=False)
+    for words, code, says in (
+        ("short --expires never", 5, "its type is AES-128"),
+        ("kept --expires never", 5, "it is not extractable"),
+        ("kept --expires 366d", 2, "within the next 365 days"),
+        ("kept --expires 2020-01-01", 2, "within the next 365 days"),
+        ("kept --expires never --for sign", 2, "--for encrypt"),
+    ):
+        assert says in world.run(f"kms key import --from {words}", code).err
+    assert world.client.list_keys()["Keys"] == []
