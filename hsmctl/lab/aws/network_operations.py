@@ -1,7 +1,7 @@
 """Handlers for the describe operations of EC2 and Direct Connect, which read the lab's network document.
 
 In the lab's region, EC2's answers also include objects that users created in moto, except those that belong to a VPC of
-the document.
+the document, and the address ranges that they allowed in a cluster's security group.
 """
 
 from __future__ import annotations
@@ -59,6 +59,9 @@ class _Ec2:
         if named and ours.isdisjoint(named):
             return self._rest.answer(call)
         found = self._from_document(operation, asked, document)
+        if operation == "DescribeSecurityGroups":
+            every = replace(call, body=b"Action=DescribeSecurityGroups&Version=2016-11-15")
+            found = _with_allowed_ranges(found, self._rest.answer(every))
         return found if named else _merged(found, self._rest.answer(call), ours)
 
     def _from_document(self, operation: str, asked: DescribeRequest, document: Document) -> Answer:
@@ -109,6 +112,21 @@ def _merged(ours: Answer, others: Answer, own: set[str]) -> Answer:
     for row in _rows(other):
         if own.isdisjoint(text for element in row.iter() if _is_id(element.tag) and (text := element.text)):
             rows.append(row)
+    return _with_body(ours, document)
+
+
+def _with_allowed_ranges(ours: Answer, others: Answer) -> Answer:
+    """The security groups of the document, plus the inbound rules for address ranges that their copies in moto have."""
+    document, other = ElementTree.fromstring(ours.body), ElementTree.fromstring(others.body)  # noqa: S314 - both ours
+    rules = {row.findtext("{*}groupId"): row.findall("{*}ipPermissions/*") for row in _rows(other)}
+    for row in _rows(document):
+        added = rules.get(row.findtext("{*}groupId"), [])
+        (inbound,) = row.findall("{*}ipPermissions")
+        inbound.extend([rule for rule in added if rule.findall("{*}ipRanges/*") or rule.findall("{*}ipv6Ranges/*")])
+    return _with_body(ours, document)
+
+
+def _with_body(ours: Answer, document: ElementTree.Element) -> Answer:
     for element in document.iter():
         element.tag = element.tag.rpartition("}")[2]
     document.set("xmlns", NAMESPACE)
