@@ -146,14 +146,20 @@ def password_asker(app: HsmctlApp) -> Callable[[str], Secret]:
 
     from hsmctl.base.errors import UsageError
 
-    def ask(prompt: str) -> Secret:
-        from hsmctl.screens.widgets.password_window import PasswordWindow
+    repeated: dict[str, Secret] = {}
 
+    def ask(prompt: str) -> Secret:
+        from hsmctl.screens.widgets.password_window import AGAIN, NEW_PASSWORD, PasswordWindow
+
+        if prompt in repeated:
+            return repeated.pop(prompt)
         answer: Future[Secret | None] = Future()
         app.call_from_thread(app.push_screen, PasswordWindow(prompt), answer.set_result)
         given = answer.result()
         if given is None:
             raise UsageError(prompt, "no password was entered", "try again")
+        if prompt.startswith(NEW_PASSWORD):
+            repeated[prompt + AGAIN] = given
         return given
 
     return ask

@@ -9,18 +9,19 @@ from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.gc_tuning import GcTuning
 from hsmctl.screens.places.fleet import FleetScreen
-from hsmctl.screens.places.place import PlaceScreen
+from hsmctl.screens.places.place import Location, PlaceScreen
 from hsmctl.screens.places.registry import create_screen
 from hsmctl.screens.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals, terminal_is_gone
+from hsmctl.screens.state.background_threads import start
 from hsmctl.screens.state.command import command_of_action
 from hsmctl.screens.state.command_forms import CommandForms
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.session_group import UnopenedContext
+from hsmctl.screens.state.session_group import SessionGroup, UnopenedContext
 from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.glyph import AsciiFilter
-from hsmctl.screens.widgets.theme import COVER, DARK, PLACE_CSS, THEMES, WINDOW_CSS, row_cursor
+from hsmctl.screens.widgets.theme import DARK, PLACE_CSS, THEMES, WINDOW_CSS, row_cursor
 from textual import on
 from textual.command import Provider
 from textual.events import Event, Key
@@ -75,13 +76,18 @@ class HsmctlApp(SessionApp):
         self.stylesheet.set_variables(self.get_css_variables())
         self._fallback = AsciiFilter(enabled=ascii_only)
         self._heeds = heeds
+        self._last: Location | None = None
         self.gc_tuning = GcTuning()
+
+    @property
+    def place(self) -> PlaceScreen:
+        """The current screen, or the one below the open windows."""
+        return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, PlaceScreen))
 
     @property
     def survey(self) -> ContextSession:
         """The context and region of the current screen; on the fleet screen, those of the selected cluster."""
-        places = (screen for screen in reversed(self.screen_stack if self.is_running else ()))
-        return next((screen.survey for screen in places if isinstance(screen, PlaceScreen)), self.several.surveys[0])
+        return self.place.survey if self.is_running and self.screen_stack else self.several.surveys[0]
 
     @property
     def bug(self) -> BaseException | None:
@@ -123,6 +129,7 @@ class HsmctlApp(SessionApp):
     def on_mount(self) -> None:
         """Set the keys, and handle signals."""
         self.set_keymap(self._keys)
+        self.screen_change_signal.subscribe(self, lambda _: self.call_later(self.key_queue.flush))
         if self._heeds:
             handle_signals(self)
 
@@ -134,19 +141,20 @@ class HsmctlApp(SessionApp):
         self.stylesheet.read_all([PLACE_CSS, WINDOW_CSS])
         if self._heeds:
             self.gc_tuning.start(self)
+            self.set_timer(1.0, self._load_screens)
         self.look()
         self.start_timer()
 
+    def _load_screens(self) -> None:
+        """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
+        from hsmctl.screens.places.all_commands import commands_by_screen
+
+        start(commands_by_screen)
+
     async def on_event(self, event: Event) -> None:
-        """Note when a key is pressed. Keys that are meant for the next window wait for it."""
+        """Note when a key is pressed."""
         if isinstance(event, Key):
             self.gc_tuning.pressed()
-            if self._held_keys is not None:
-                self._held_keys.append(event)
-                return
-            if event.is_forwarded and self.screen.has_class(COVER):
-                self.screen.post_message(Key(event.key, event.character))
-                return
         await super().on_event(event)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
@@ -156,25 +164,58 @@ class HsmctlApp(SessionApp):
             return True
         return all(command.runs(place) for command in place.commands if command.of_app and command.name == name)
 
-    def go(self, noun: str, cluster: Cluster | None) -> None:
-        """Show a screen: return to it if it is open, else open it on top."""
-        whose = (self.several.of(cluster) if cluster else None) or self.survey
-        place = FleetScreen(self.several) if noun == "fleet" else create_screen(noun, whose, cluster)
-        if place is None:
-            self.notify(f"which cluster? :{noun} NAME", severity="warning", markup=False)
-        else:
-            self.visit(place)
+    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
+        """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
+        self._visit(Location(noun, cluster, item or None))
 
-    def visit(self, place: PlaceScreen) -> None:
-        """Return to this screen if it is open, else open it on top."""
+    def go_up(self, depth: int) -> None:
+        """Show the screen that the first `depth` names of the current path lead to, and close those below it."""
+        here = self.place
+        if 0 < depth < len(here.path):
+            last = here.location
+            while self.screen is not self.place or self.place.path not in (here.path[:1], here.path[:depth]):
+                self.pop_screen()
+            self.go("fleet" if depth == 1 else "cluster", here.cluster)
+            self._last = last
+
+    def action_last(self) -> None:
+        """Return to the screen that was shown before this one."""
+        if self._last is None:
+            self.notify("no other screen was shown yet")
+        else:
+            self._visit(self._last)
+
+    def _visit(self, where: Location) -> None:
+        place = self._create(where)
+        if place is None:
+            return
+        if not place.is_same(self.place):
+            self._last = self.place.location
         if any(place.is_same(screen) for screen in self.screen_stack):
             while not place.is_same(self.screen):
                 self.pop_screen()
         else:
+            place.noun = where.noun
             self.push_screen(place)
+        if where.item is not None:
+            self.place.table.select_when_listed(where.item)
+
+    def _create(self, where: Location) -> PlaceScreen | None:
+        noun, cluster, item = where
+        whose = (self.several.of(cluster) if cluster else None) or self.survey
+        place = create_overall_screen(noun, self.several)
+        if noun == "hsm" and cluster:
+            from hsmctl.screens.places.hsm import HsmScreen
+
+            place = HsmScreen(whose, cluster, str(item or ""))
+        place = place or create_screen(noun, whose, cluster)
+        if place is None:
+            self.notify(f"which cluster? :{noun} NAME", severity="warning", markup=False)
+        return place
 
     def show_fleet(self) -> None:
         """Show the clusters of `several`, which has changed."""
+        self._last = None
         if isinstance(self.screen, FleetScreen):
             self.screen.move(self.several)
 
@@ -182,7 +223,7 @@ class HsmctlApp(SessionApp):
     def _form_opened(self, event: PlaceScreen.FormOpened) -> None:
         from hsmctl.screens.places.command_form import open_form
 
-        open_form(event.place, event.window, self.forms, event.path)
+        open_form(event.place, event.window, event.command, event.arguments)
 
     def action_theme(self, name: str = "") -> None:
         """Set the theme, or offer a choice."""
@@ -212,3 +253,16 @@ class HsmctlApp(SessionApp):
         """Redraw the header and the key line of the current screen."""
         if isinstance(self.screen, PlaceScreen):
             self.screen.update_header()
+
+
+def create_overall_screen(noun: str, several: SessionGroup) -> PlaceScreen | None:
+    """Return the screen if it is about all contexts shown."""
+    if noun == "attention":
+        from hsmctl.screens.places.attention import AttentionScreen
+
+        return AttentionScreen(several)
+    if noun == "overview":
+        from hsmctl.screens.places.overview import OverviewScreen
+
+        return OverviewScreen(several)
+    return FleetScreen(several) if noun == "fleet" else None

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.key_queue import KeyQueue
 from hsmctl.screens.state.background_commands import BackgroundCommands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command_forms import CommandForms, NoCommandForms
@@ -26,7 +27,7 @@ from hsmctl.screens.state.session_group import (
     open_sessions,
 )
 from textual.app import App
-from textual.events import Key
+from textual.events import Event, Key, Paste
 from textual.signal import Signal
 
 from hsmctl.app import Hsmctl
@@ -42,8 +43,6 @@ AWS_EVERY = 30.0
 """Seconds between two refreshes; CloudHSM throttles DescribeClusters like any API."""
 FASTEST = 2.0
 """The shortest refresh interval, in seconds."""
-LONGEST_HOLD = 1.0
-"""Seconds after which keys take effect even if a command has not opened anything yet."""
 KEPT_BY_STOP = frozenset({"operation", "memory"})
 """Groups of workers that `:stop` does not cancel."""
 
@@ -71,20 +70,23 @@ class SessionApp(App[None]):
         self._keys = dict(keymap or {})
         self.approval_file = ""
         """The file of the last quorum approval that was requested or signed here."""
-        self._held_keys: list[Key] | None = None
-        """Keys pressed since `hold_keys`."""
+        self.key_queue = KeyQueue(self, self._deliver)
         self._timer: Timer | None = None
         self.every = self.usual_interval if every is None else every
         """Refresh interval in seconds; 0 means only by hand."""
-        self.background_commands = BackgroundCommands(self, self.update_header, self.look)
+        self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
 
     @property
     def survey(self) -> ContextSession:
         """The context and region of the current screen."""
         raise NotImplementedError
 
-    def go(self, noun: str, cluster: Cluster | None) -> None:
-        """Show a screen: return to it if it is open, else open it on top."""
+    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
+        """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
+        raise NotImplementedError
+
+    def go_up(self, depth: int) -> None:
+        """Show the screen that the first `depth` names of the current path lead to."""
         raise NotImplementedError
 
     def update_header(self) -> None:
@@ -104,17 +106,23 @@ class SessionApp(App[None]):
     def _default_interval(self) -> float:
         return LAB_EVERY if all(survey.lab for survey in self.several.surveys) else AWS_EVERY
 
-    def hold_keys(self) -> None:
-        """Keep all keys for what a command is about to open, until `release_keys`."""
-        if self._held_keys is None:
-            self._held_keys = []
-            self.set_timer(LONGEST_HOLD, self.release_keys)
+    async def on_event(self, event: Event) -> None:
+        """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
+        if not isinstance(event, Key | Paste):
+            await super().on_event(event)
+        elif not event.is_forwarded:
+            await self.key_queue.put(event)
 
-    def release_keys(self) -> None:
-        """Pass on the keys that were kept."""
-        keys, self._held_keys = self._held_keys or (), None
-        for key in keys:
-            self.post_message(Key(key.key, key.character))
+    async def _deliver(self, event: Key | Paste) -> None:
+        """Run the binding of a key at once; if it has none, send it to the widget with the focus."""
+        self.app_focus = True
+        if not (isinstance(event, Key) and await self._run_binding(event)):
+            await super().on_event(event)
+
+    async def _run_binding(self, key: Key) -> bool:
+        if self.focused and self.focused.check_consume_key(key.key, key.character):
+            return False
+        return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
 
     def start_timer(self) -> None:
         """Start to refresh at the interval, or restart."""
@@ -136,15 +144,16 @@ class SessionApp(App[None]):
         """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
         self.run_worker(self._look(afresh=afresh), group="look")
 
+    def look_anew(self) -> None:
+        """Read everything again, on all screens, because something was changed."""
+        for survey in self.several.surveys:
+            survey.outdate()
+        self.look()
+
     def check(self, cluster: Cluster) -> None:
         """Compare a cluster's replicas in the background."""
         survey = self.several.of(cluster) or self.survey
         self.run_worker(survey.check(cluster), group="check")
-
-    def leave(self) -> None:
-        """Go back to the previous screen; the fleet screen stays open."""
-        if len(self.screen_stack) > 1:
-            self.pop_screen()
 
     def remember(self, remembered: Preferences) -> None:
         """Save these preferences."""

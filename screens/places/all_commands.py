@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING
 
@@ -23,12 +24,18 @@ _PLACES = {
     "operation": "operation",
     "lab": "lab",
     "log": "log",
+    "hsm": "hsm",
 }
 """The modules that have a place each, and the noun of the place."""
 
 
-def commands_by_screen() -> Iterator[tuple[str, UiCommand]]:
-    """Yield each command with the name of its screen."""
+@cache
+def commands_by_screen() -> tuple[tuple[str, UiCommand], ...]:
+    """Return each command with the name of its screen."""
+    return tuple(_declared())
+
+
+def _declared() -> Iterator[tuple[str, UiCommand]]:
     for module, noun in _PLACES.items():
         where = f"{__package__}.{module}"
         own = (each for each in vars(import_module(where)).values() if getattr(each, "__module__", "") == where)

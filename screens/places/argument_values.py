@@ -34,6 +34,8 @@ def argument_values(place: CompletingScreen, takes: ArgumentKind) -> Sequence[st
             return sorted(place.hsmctl_app.available_themes, key=lambda name: (not name.startswith("hsmctl"), name))
         case ArgumentKind.CLUSTER:
             return sorted(_clusters(place))
+        case ArgumentKind.HSM:
+            return sorted(hsm.hsm_id for hsm in place.cluster.hsms) if place.cluster else ()
         case ArgumentKind.COLUMN:
             return [name.lower() for name in place.table.rows.names if name]
         case ArgumentKind.ZONE:

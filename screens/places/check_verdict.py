@@ -10,8 +10,9 @@ from hsmctl.screens.state.command_list import CEREMONY
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hsm_problem import hsm_problem
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.widgets.detail import Tile, note_lines
+from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.tiles import Tile
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.evidence import Ok
@@ -101,7 +102,7 @@ def hsm_tiles(cluster: Cluster, estate: FleetState) -> list[Tile]:
     check = estate.check(cluster)
     return [
         Tile(
-            mark=hsm_mark(hsm, check),
+            mark=hsm_mark(hsm, cluster, estate),
             name=hsm.hsm_id,
             group=hsm.zone,
             note=_note(check, hsm.hsm_id),
@@ -156,7 +157,5 @@ def _answered(report: Report, check: SyncCheck) -> str:
 
 
 def _grade(report: Report) -> str:
-    """Return how well the keys that agree are known."""
-    if report.proved == len(report.rows):
-        return "proved" if report.rows else ""
-    return f"{report.proved:,} proved, {report.unproven:,} not" if report.proved else "reported by the HSMs"
+    """Return how many keys are proved, in the numbers of `sync check`."""
+    return f"{report.proved:,} proved, {report.unproven:,} unproven" if report.rows and not report.unreadable else ""

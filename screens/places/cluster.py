@@ -10,11 +10,11 @@ from hsmctl.screens.places import recent_events
 from hsmctl.screens.places.check_verdict import key_count, next_step_lines, result_lines
 from hsmctl.screens.places.cluster_details import backup_lines, certificate_lines, change_lines
 from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
+from hsmctl.screens.places.hsm_details import hsm_description
 from hsmctl.screens.places.place import Description
-from hsmctl.screens.places.plan_change import plan_and_apply
 from hsmctl.screens.places.recent_events import RecentEvents
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of
+from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of, worst_hsms_first
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings, form_command, needs_initialization
 from hsmctl.screens.state.command_list import (
     ADD,
@@ -27,6 +27,7 @@ from hsmctl.screens.state.command_list import (
     KEY,
     LINE,
     NET,
+    OPEN,
     RELEASE,
     REMOVE,
     REPLACE,
@@ -34,11 +35,11 @@ from hsmctl.screens.state.command_list import (
     TIMELINE,
 )
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hsm_problem import hsm_problem
+from hsmctl.screens.state.hsm_problem import hsm_problem, problems_of_hsm
 from hsmctl.screens.state.short_names import state_word, zone_names
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import Detail, cut_lines, fact_lines, note_lines
-from hsmctl.screens.widgets.facts import Fact, cluster_facts, cluster_title, hsm_facts
+from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
+from hsmctl.screens.widgets.facts import Fact, cluster_facts, cluster_title, problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
@@ -49,7 +50,6 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
-from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 
 _FEW, _MANY = 2, 6
@@ -66,11 +66,14 @@ FORMS = (
     form_command("restore_backup", "restore a deleted backup", "backup", "restore"),
     form_command("retain_backup", "keep a backup for ever, whatever the cluster's retention is", "backup", "retain"),
     form_command("release_backup", "apply the cluster's retention to a backup again", "backup", "release"),
-    form_command("scale", "set the number of HSMs", "cluster", "scale"),
+    form_command("scale", "set the number of HSMs", "cluster", "scale")._replace(
+        shorthand=lambda word: "total" if word.isdecimal() else ""
+    ),
+    form_command("reset_login", "allow refused PINs to be tried again", "login", "reset", changes=False),
     form_command("modify", "change backup retention or HSM type", "cluster", "modify"),
     form_command("delete_cluster", "delete the cluster; it must have no HSM", "cluster", "delete"),
 )
-"""Forms of `hsmctl backup` and `hsmctl cluster`."""
+"""Forms of `hsmctl backup`, `hsmctl cluster` and `hsmctl login`."""
 
 
 class ClusterScreen(ClusterPlaceScreen):
@@ -87,7 +90,7 @@ class ClusterScreen(ClusterPlaceScreen):
         *FORMS,
     )
     BINDINGS = bindings([CHECK])
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (SYNC, KEY, CHECK, DESCRIBE, COPY, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SYNC, KEY, CHECK)
     before: ClassVar[tuple[UiCommand, ...]] = (CEREMONY, NET, DESCRIBE, COPY, TIMELINE, LINE, HELP)
     """The key line before the cluster is initialized."""
 
@@ -123,17 +126,22 @@ class ClusterScreen(ClusterPlaceScreen):
 
     def show(self) -> None:
         """Show the current data."""
-        self.hsms.show(sorted(self.cluster.hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id)))
+        self.hsms.show(worst_hsms_first(self.cluster, self.estate))
         self.verdict.draw(lambda room: self._verdict(room.width))
         self._redraw()
 
     def describe(self, width: int) -> Description | None:
-        """Facts of the selected HSM, or of the cluster."""
-        hsm = self.hsms.current
-        title, told = (
-            (hsm.hsm_id, hsm_facts(hsm)) if hsm else (cluster_title(self.cluster), cluster_facts(self.cluster))
-        )
-        return title, fact_lines(told, width)
+        """What is wrong with the selected HSM, and its facts; without an HSM, those of the cluster."""
+        if hsm := self.hsms.current:
+            return hsm.hsm_id, hsm_description(self.cluster, hsm, self.estate, width)
+        return cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width)
+
+    def action_open(self) -> None:
+        """Open the selected HSM."""
+        if self.hsms.current:
+            self.action_go("hsm")
+        else:
+            self.action_describe()
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the cluster's backups for completion, too."""
@@ -151,24 +159,6 @@ class ClusterScreen(ClusterPlaceScreen):
         super().action_refresh()
         self.ask_backups()
         self.ask_story()
-
-    def action_add(self, zones: str = "") -> None:
-        """Add an HSM in each named zone, or one in the zone with the fewest HSMs."""
-        facade, cluster = self.survey.hsmctl, self.cluster
-        wanted = zones.split()
-        plan_and_apply(self, lambda: facade.hsm.plan_add(cluster, wanted or emptiest_zones(cluster, 1), {}))
-
-    def action_remove(self) -> None:
-        """Delete the selected HSM."""
-        facade, cluster, hsm = self.survey.hsmctl, self.cluster, self.hsms.current
-        if hsm is not None:
-            plan_and_apply(self, lambda: facade.hsm.plan_remove(cluster, [hsm.hsm_id], {}))
-
-    def action_replace(self) -> None:
-        """Replace the selected HSM with a new one."""
-        facade, cluster, hsm = self.survey.hsmctl, self.cluster, self.hsms.current
-        if hsm is not None:
-            plan_and_apply(self, lambda: facade.hsm.plan_replace(cluster, hsm.hsm_id, {}, keep_ip=False))
 
     @work(group="backups", exclusive=True)
     async def ask_backups(self) -> None:
@@ -205,10 +195,11 @@ class ClusterScreen(ClusterPlaceScreen):
         return lines
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Changes in progress and facts; certificates and backups if there is room."""
+        """What is wrong with the selected HSM, changes in progress, facts, certificates and backups."""
         cluster = self.cluster
         told = self._story
-        lines = [*change_lines(self.survey.estate.runs, cluster)]
+        lines = problem_lines(problems_of_hsm(cluster, self.hsm_id, self.estate), room.width)
+        lines += change_lines(self.survey.estate.runs, cluster)
         lines += recent_events.interruption_lines(told.interrupted, room.width) if told else ()
         lines += self._facts(room.width)
         if not self.lately.display:
@@ -216,7 +207,7 @@ class ClusterScreen(ClusterPlaceScreen):
         lines += [(), *certificate_lines(cluster)]
         if isinstance(self._backups, tuple):
             lines += [(), *backup_lines(self._backups, self._now())]
-        return cut_lines(lines, room.height)
+        return lines
 
     def _lately(self, room: Size) -> list[Spans]:
         """Events of the last day."""
@@ -243,7 +234,7 @@ class ClusterScreen(ClusterPlaceScreen):
         """The columns. They read the current data each time they are drawn."""
 
         def mark(hsm: Hsm) -> Spans:
-            return sign(hsm_mark(hsm, self.survey.estate.check(self.cluster))), (f" {hsm.hsm_id}", TextRole.STRONG)
+            return sign(hsm_mark(hsm, self.cluster, self.estate)), (f" {hsm.hsm_id}", TextRole.STRONG)
 
         def zone(hsm: Hsm) -> str:
             names = zone_names(self.cluster.subnets or (hsm.zone,))

@@ -36,6 +36,12 @@ class ClusterPlaceScreen(PlaceScreen):
         yield self.table
         yield self.detail
 
+    def tick(self) -> None:
+        """Update the ages in the summary too."""
+        super().tick()
+        if self.is_current:
+            self.verdict.update()
+
     async def action_hold(self, reason: str = "") -> None:
         """Hold the cluster: refuse to delete anything from it."""
         await hold.hold(self, reason)

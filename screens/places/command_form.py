@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.places.plan_change import confirm_and_apply, run_covered
-from hsmctl.screens.state.command import ArgumentKind
+from hsmctl.screens.places.plan_change import CANCELLED, PLAN_SECONDS, confirm_and_apply, run_covered
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.typed_arguments import is_complete, typed_values
 from hsmctl.screens.widgets.completion import paths
+from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 from hsmctl.base.errors import Denied
@@ -18,7 +24,6 @@ from hsmctl.cli.form_fields import Field, FieldKind, FieldValues, Form, FormAnsw
 
 if TYPE_CHECKING:
     from hsmctl.screens.places.place import PlaceScreen
-    from hsmctl.screens.state.command_forms import CommandForms
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
     from hsmctl.change.rules.plan import Plan
@@ -27,41 +32,88 @@ _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
 
 
-def open_form(place: PlaceScreen, window: WaitWindow, forms: CommandForms, path: Sequence[str]) -> None:
-    """Open the form of a command, with values that the screen already knows. `window` covers the screen."""
-    run_covered(place, window, lambda window: _opened(place, window, forms, path))
+def open_form(place: PlaceScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
+    """Run a command with these arguments and what the screen knows; ask for the rest. `window` covers the screen."""
+    run_covered(place, window, lambda window: _opened(place, window, command, arguments))
 
 
-async def _opened(place: PlaceScreen, window: WaitWindow, forms: CommandForms, path: Sequence[str]) -> None:
-    from hsmctl.screens.widgets.form_window import FormWindow
-
-    form, facade = forms.form(path), place.survey.hsmctl
-    filled = place.form_values(form)
+async def _opened(place: PlaceScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
+    form = await call(partial(place.hsmctl_app.forms.form, command.form))
+    typed = typed_values(form, arguments, command.shorthand)
+    named = {*typed, *(("keys",) if "terms" in typed else ())}
+    rest = replace(form, fields=tuple(field for field in form.fields if field.name not in named))
+    own = command in place.commands
+    filled = place.form_values(rest) if own else place.cluster_values(rest)
     if filled is None:
         return
+    filled = {name: values for name, values in filled.items() if name not in named}
+    run = _FormRun(place, place.survey, window, form, filled, place.form_subject(rest) if own else ())
+    typed = {**_begun(place, form), **typed}
+    at_once = (bool(arguments) or command.at_once) and is_complete(form, {**typed, **filled})
+    await (run.plan(typed) if at_once and form.plans else run.ask(typed, at_once=at_once))
 
-    def run(typed: FieldValues) -> FormAnswer:
-        if form.changes and not place.survey.arming.armed:
-            raise Denied(" ".join(path), "changes are not allowed", "type :arm, then open the form again")
-        place.hsmctl_app.approval_file = next(iter(typed.get(_APPROVAL, ())), "") or place.hsmctl_app.approval_file
-        return forms.fill(facade, form, typed)
 
-    begin, about, typed = context_options(facade.context), place.form_subject(form), _begun(place, form)
-    while True:
-        suggest = partial(field_completion, place, form)
-        shown = FormWindow(form, filled, run, begin=begin, about=about, typed=typed, suggest=suggest)
-        answer = await window.ask(shown)
+@dataclass(frozen=True, slots=True)
+class _FormRun:
+    """One command on its way from the form to its result."""
+
+    place: PlaceScreen
+    survey: ContextSession
+    window: WaitWindow
+    form: Form
+    filled: FieldValues
+    """What the screen knows; it is not asked for."""
+    about: Sequence[Spans]
+
+    async def plan(self, typed: FieldValues) -> None:
+        """Show the plan without the form."""
+        answer = await self.window.wait(call(partial(self._run, {**typed, **self.filled}), seconds=PLAN_SECONDS))
+        if answer is not None and answer.plan is not None:
+            await confirm_and_apply(self.place, self.window, _given(answer.plan))
+        else:
+            self._finish(answer)
+
+    async def ask(self, typed: FieldValues, *, at_once: bool) -> None:
+        """Show the form, and again with the same values if its plan is cancelled."""
+        begin, suggest = context_options(self.survey.hsmctl.context), partial(field_completion, self.place, self.form)
+        shown = FormWindow(
+            self.form,
+            self.filled,
+            self._run,
+            begin=begin,
+            about=self.about,
+            typed=typed,
+            at_once=at_once,
+            suggest=suggest,
+        )
+        answer = await self.window.ask(shown)
         if not isinstance(answer, FormAnswer) or answer.plan is None:
-            break
-        if await confirm_and_apply(place, window, _given(answer.plan)):
-            return
-        typed = shown.filled
-    if isinstance(answer, FormAnswer):
-        window.leave()
-        show_answer(place, form, answer)
-        place.action_refresh()
-    elif answer is not None:
-        place.hsmctl_app.background_commands.add(" ".join(form.path), answer)
+            self._finish(answer)
+        elif not await confirm_and_apply(self.place, self.window, _given(answer.plan)):
+            await self.ask(shown.filled, at_once=False)
+
+    def _run(self, values: FieldValues) -> FormAnswer:
+        app = self.place.hsmctl_app
+        if self.form.changes and not self.survey.arming.armed:
+            raise Denied(" ".join(self.form.path), "changes are not allowed", "type :arm, then open the form again")
+        app.approval_file = next(iter(values.get(_APPROVAL, ())), "") or app.approval_file
+        return app.forms.fill(self.survey.hsmctl, self.form, values)
+
+    def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
+        app = self.place.hsmctl_app
+        if isinstance(answer, FormAnswer):
+            self.window.leave()
+            show_answer(self.place, self.form, answer)
+            if self.form.changes:
+                self.place.table.select_next_new()
+                app.look_anew()
+            else:
+                self.place.reload()
+                app.look()
+        elif answer is not None:
+            app.background_commands.add(" ".join(self.form.path), answer)
+        elif self.form.changes:
+            self.place.notify(CANCELLED)
 
 
 def _begun(place: PlaceScreen, form: Form) -> FieldValues:
@@ -117,6 +169,8 @@ def field_completion(place: PlaceScreen, form: Form, field: Field) -> Callable[[
 
 _FIELDS = {
     "cluster": ArgumentKind.CLUSTER,
+    "hsm": ArgumentKind.HSM,
+    "hsms": ArgumentKind.HSM,
     "zones": ArgumentKind.ZONE,
     "client": ArgumentKind.CLIENT,
     "key": ArgumentKind.KEY,

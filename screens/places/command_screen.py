@@ -8,14 +8,19 @@ from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 from hsmctl.screens.places import table_commands
 from hsmctl.screens.places.argument_values import argument_values
-from hsmctl.screens.places.unavailable_command import find_command, why_refused, why_unavailable
+from hsmctl.screens.places.unavailable_command import (
+    reachable_commands,
+    read_line,
+    why_refused,
+    why_unavailable,
+)
 from hsmctl.screens.state.command import (
     ArgumentKind,
+    Offer,
     UiCommand,
     bindings,
     command_of_action,
     completions,
-    help_text,
     keycaps,
 )
 from hsmctl.screens.state.command_list import COMMON
@@ -56,8 +61,9 @@ class CommandScreen(Screen[None]):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The screen's cluster, or the selected one."""
-        return None
+        """The screen's cluster, the selected one, or the only one."""
+        clusters = self.hsmctl_app.several.estate.clusters or ()
+        return clusters[0] if len(clusters) == 1 else None
 
     @property
     def selected_id(self) -> str | None:
@@ -75,15 +81,22 @@ class CommandScreen(Screen[None]):
         command = next((command for command in self.commands if command.name == name), None)
         if command is None or not self.is_mounted:
             return True
-        return command.runs(self) and not (command.early and self._typing)
+        return command.runs(self)
 
     async def perform(self, command: UiCommand, argument: str = "") -> None:
         """Run a command as if its key had been pressed."""
         await self.app.run_action(command.action(argument), self)
 
     def keys_of(self, command: UiCommand) -> tuple[str, ...]:
-        """Return the keys of a command as shown to users."""
-        return keycaps(self.hsmctl_app.key_of(command.name, command.key))
+        """Return the keys of a command as shown to users, without those that this screen uses otherwise."""
+        key_of = self.hsmctl_app.key_of
+        own = self.commands[len(COMMON) :]
+        taken = {key for each in own if each is not command for key in keycaps(key_of(each.name, each.key))}
+        return tuple(key for key in keycaps(key_of(command.name, command.key)) if key not in taken)
+
+    def offers(self) -> list[Offer]:
+        """Return all commands of this screen with their keys, and why some cannot be used now."""
+        return [Offer(command, self.keys_of(command), why_unavailable(command, self)) for command in self.commands]
 
     def available_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands that can be used now."""
@@ -94,11 +107,11 @@ class CommandScreen(Screen[None]):
         return argument_values(self, takes)
 
     def action_back(self) -> None:
-        """Remove the filter, or go back."""
+        """Remove the filter, or go up the path."""
         if self.query(FilterLine):
             self._leave_filter(drop=True)
         else:
-            self.hsmctl_app.leave()
+            self.hsmctl_app.go_up(len(self.path) - 1)
 
     async def action_filter(self) -> None:
         """Open the filter line."""
@@ -106,7 +119,7 @@ class CommandScreen(Screen[None]):
             await self.mount(FilterLine(), before=self._key_line)
             self.run_worker(self.table.prepare(), group="prepare", exclusive=True)
         for line in self.query(FilterLine):
-            line.take_keyboard()
+            line.begin()
 
     async def action_line(self) -> None:
         """Open the command line."""
@@ -114,13 +127,9 @@ class CommandScreen(Screen[None]):
 
     async def ask_line(self, beginning: str = "") -> None:
         """Open the command line with this text. It has the focus when this returns."""
-        if all(line.submitted for line in self.query(CommandLine)):
-            line = CommandLine(
-                lambda line: completions(line, self.available_commands(), self.arguments),
-                self.hsmctl_app.remembered.lines,
-                beginning,
-                lambda line: help_text(line, self.available_commands()) or self._hindrance(line),
-            )
+        if not self.query(CommandLine):
+            self.table.keep_selection()
+            line = CommandLine(self._completions, self.hsmctl_app.remembered.lines, beginning, self._meaning)
             await self.mount(line, before=self._key_line)
             line.take_keyboard()
 
@@ -128,8 +137,29 @@ class CommandScreen(Screen[None]):
         """Open the help."""
         from hsmctl.screens.widgets.help_window import HelpWindow
 
-        commands = [(self.keys_of(command), command) for command in self.available_commands()]
-        self.app.push_screen(HelpWindow(self.path, commands))
+        self.app.push_screen(HelpWindow(self.path, self.offers()))
+
+    @on(Table.MenuWanted)
+    def action_actions(self) -> None:
+        """Open the menu of everything that can be done here."""
+        from hsmctl.screens.widgets.actions_window import ActionsWindow
+
+        self.table.keep_selection()
+        title = self.selected_id or self.path[-1]
+        self.app.push_screen(ActionsWindow(title, self.offers(), lambda it: self.post_message(KeyLine.Chosen(it))))
+
+    async def action_shell(self, name: str = "") -> None:
+        """Open a shell on a client host; if there are several, ask which."""
+        from hsmctl.screens.client_shell import open_shell
+
+        context = self.survey.hsmctl.context
+        hosts = [entry for entry in context.clients if entry.host and name in ("", entry.name)]
+        if len(hosts) == 1:
+            open_shell(self.app, hosts[0], context.ssh_config)
+        elif hosts:
+            await self.ask_line("shell ")
+        else:
+            self.warn(f"there is no client host {name}")
 
     async def action_sort(self, name: str = "") -> None:
         """Sort by this column, or by the next one; after the last one, restore the original order."""
@@ -192,22 +222,28 @@ class CommandScreen(Screen[None]):
 
     @on(CommandLine.Entered)
     async def _entered(self, event: CommandLine.Entered) -> None:
-        name, _, argument = event.line.partition(" ")
-        command = find_command(name, self.available_commands())
-        if name and command is None:
-            event.asked.refuse(why_refused(name, self.commands, self))
-            self.hsmctl_app.release_keys()
-            return
-        await event.asked.remove()
-        self._take_keyboard()
-        if command:
-            remembered = self.hsmctl_app.remembered
-            self.hsmctl_app.remember(replace(remembered, lines=remembered.with_line(event.line)))
-            await self.perform(command, argument.strip())
-        self.hsmctl_app.release_keys()
+        command, arguments = read_line(event.line, self.commands, self)
+        unknown = event.line and f"unknown command {event.line.split()[0]}; esc, then ? lists all commands"
+        if why := why_refused(command, self) if command else unknown:
+            event.asked.refuse(why)
+        elif command and arguments and not (command.takes or command.form or command.noun):
+            event.asked.refuse(f"{command.name} takes no argument")
+        else:
+            await event.asked.remove()
+            self._take_keyboard()
+            if command:
+                remembered = self.hsmctl_app.remembered
+                self.hsmctl_app.remember(replace(remembered, lines=remembered.with_line(event.line)))
+                await self.perform(command, arguments)
 
-    def _hindrance(self, line: str) -> str:
-        return why_unavailable(line.strip().partition(" ")[0], self.commands, self)
+    def _completions(self, line: str) -> Sequence[str]:
+        commands = reachable_commands(self.commands, self) if line else self.commands
+        return completions(line, [command for command in commands if command.runs(self)], self.arguments)
+
+    def _meaning(self, line: str) -> str:
+        """Return what a line would do, or why it cannot be run."""
+        command = read_line(line, self.commands, self)[0] if line else None
+        return why_refused(command, self) or command.help if command else ""
 
     def _way(self, command: UiCommand) -> str:
         """Return the first key of a command, or what to type if it has none."""

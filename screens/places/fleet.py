@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.places import fleet_empty
+from hsmctl.screens.places.overall_place import OverallScreen
 from hsmctl.screens.places.place import Description, PlaceScreen
 from hsmctl.screens.state.command import UiCommand, bindings, needs_initialization
 from hsmctl.screens.state.command_list import (
@@ -19,17 +20,16 @@ from hsmctl.screens.state.command_list import (
     LINE,
     NET,
     OPEN,
+    OVERVIEW,
     REFRESH,
     SYNC,
 )
-from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.table import Table
-from textual import on
 from textual.app import ComposeResult
 from textual.containers import Vertical
 from textual.geometry import Size
@@ -40,37 +40,22 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
 
 
-class FleetScreen(PlaceScreen):
+class FleetScreen(OverallScreen):
     """The first screen."""
 
     CSS_PATH = None
     commands: ClassVar[tuple[UiCommand, ...]] = (*PlaceScreen.commands, CHECK, CREATE)
     BINDINGS = bindings([CHECK])
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SYNC, KEY, CHECK, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SYNC, KEY, OVERVIEW)
 
     def __init__(self, several: SessionGroup) -> None:
-        self._several = several
         self.clusters: Table[Cluster] = Table(
             (), lambda cluster: cluster.cluster_id, id="clusters", empty=fleet_empty.ASKING
         )
         self.attention: Table[Problem] = Table((), lambda problem: problem.identity, id="attention")
         self.calm = Detail(id="calm")
         self.lanes = Detail(id="lanes")
-        super().__init__(several.surveys[0], ("fleet",), self.clusters)
-
-    @property
-    def survey(self) -> ContextSession:
-        """The context and region of the selected cluster; the first ones if there is none."""
-        return (self._several.of(self.cluster) if self.cluster else None) or self._several.surveys[0]
-
-    @property
-    def estate(self) -> FleetState:
-        """What is known about all contexts and regions shown."""
-        return self._several.estate
-
-    def is_same(self, other: object) -> bool:
-        """Return whether the other screen is the fleet screen too; there is only one."""
-        return isinstance(other, FleetScreen)
+        super().__init__(several, ("fleet",), self.clusters)
 
     @property
     def cluster(self) -> Cluster | None:
@@ -122,9 +107,8 @@ class FleetScreen(PlaceScreen):
 
     def _show_answers(self, estate: FleetState) -> None:
         from hsmctl.screens.places.fleet_table import cluster_columns, no_problem_line, problem_columns, worst_first
-        from hsmctl.screens.state.cluster_problems import all_problems
 
-        found = all_problems(estate)
+        found = self._several.problems
         self.attention.show(found, problem_columns(found))
         self.attention.display = bool(found)
         self.calm.display = not found and bool(estate.clusters)
@@ -152,15 +136,12 @@ class FleetScreen(PlaceScreen):
 
     def action_open(self) -> None:
         """Open the screen about the selected problem, or the selected cluster."""
-        if self.cluster is None:
+        if self.problem:
+            self.open_problem(self.problem)
+        elif self.cluster is None:
             self.action_describe()
         else:
-            self.hsmctl_app.go(self.problem.noun if self.problem else "cluster", self.cluster)
-
-    @on(Table.Moved)
-    def _show_context(self) -> None:
-        if self._several.many:
-            self.update_header()
+            self.hsmctl_app.go("cluster", self.cluster)
 
     def _detail(self, room: Size) -> Iterable[Spans]:
         """The selected cluster, or why there is none."""
@@ -169,19 +150,13 @@ class FleetScreen(PlaceScreen):
             return fleet_empty.aws_error_lines(error, self.survey, room.width) if error else ()
         from hsmctl.screens.places.fleet_details import selected_cluster_lines
 
-        return selected_cluster_lines(cluster, self.estate, room, crowded=self._hides_some)
-
-    @property
-    def _hides_some(self) -> bool:
-        """Whether the list of problems is too low to show all."""
-        height = self.attention.size.height
-        return 0 < height < self.attention.virtual_size.height
+        return selected_cluster_lines(cluster, self.estate, room, self.problem)
 
     def _lanes(self, room: Size) -> list[Spans]:
-        """The HSMs of all clusters by zone, and the legend."""
-        clusters, lines = self.clusters.rows.items, list[Spans]([()])
-        if len(clusters) > 1:
-            from hsmctl.screens.places.fleet_zones import zone_lines
+        """The overview of all clusters, and the legend."""
+        lines = list[Spans]([()])
+        if clusters := self.clusters.rows.items:
+            from hsmctl.screens.places.overview_panels import Overview
 
-            lines += zone_lines(clusters, self.estate)
+            lines += Overview(clusters, self.estate, self.survey.hsmctl.clock.now()).lines(room - (0, 4))
         return with_legend(lines, room.width, room.height)

@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import pairwise
 
 from hsmctl.screens.places.check_verdict import result_age, result_cell, result_words
-from hsmctl.screens.state.cluster_problems import SEVERITY_MARKS, cluster_mark, problems_of
+from hsmctl.screens.state.cluster_problems import cluster_mark, finding_mark, problems_of
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.session_group import SessionGroup
@@ -17,8 +17,7 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Grade
-from hsmctl.base.marks import GRADES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
@@ -63,10 +62,10 @@ def cluster_columns(several: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
             align_right=True,
             from_width=100,
         ),
-        _topic(several, "USERS", StatusTopic.USERS, 5),
-        _topic(several, "KMS", StatusTopic.KMS, 3),
-        _topic(several, "REACH", StatusTopic.REACH, 5),
-        _topic(several, "BACKUP", StatusTopic.BACKUP, 7),
+        topic_column(several, "USERS", StatusTopic.USERS, 5),
+        topic_column(several, "KMS", StatusTopic.KMS, 3),
+        topic_column(several, "REACH", StatusTopic.REACH, 5),
+        topic_column(several, "BACKUP", StatusTopic.BACKUP, 7),
         TableColumn(heading=("WHY",), text=why, width=12, grows=True, from_width=110),
     )
 
@@ -90,9 +89,11 @@ def no_problem_line(estate: FleetState) -> Spans:
     clusters = estate.clusters
     if not clusters:
         return ()
+    if estate.awaited:
+        return sign(Mark.PENDING), (f" waiting for {counted(estate.awaited, 'region')}", TextRole.ACCENT)
     unchecked = [cluster for cluster in clusters if not estate.check(cluster).complete]
     unread = [cluster for cluster in clusters if cluster.cluster_id not in estate.statuses]
-    if not unchecked and not unread:
+    if estate.complete:
         return sign(Mark.REPORTED), (f" nothing needs attention in {counted(len(clusters), 'cluster')}", TextRole.GOOD)
     if not unchecked:
         words = f" reading users, backups, network and metrics of {counted(len(unread), 'cluster')}"
@@ -120,7 +121,7 @@ def _origin_columns(several: SessionGroup) -> Sequence[TableColumn[Cluster]]:
     return wheres[0 if several.contexts > 1 else 1 :] if several.many else ()
 
 
-def _topic(several: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
+def topic_column(several: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
     """Return a column for one topic of `hsmctl status`, with its worst finding."""
 
     def found(cluster: Cluster) -> StatusFinding | None:
@@ -136,7 +137,7 @@ def _topic(several: SessionGroup, head: str, topic: StatusTopic, width: int) -> 
         if finding is None or finding.brief == "none":
             return (("–", TextRole.MUTED),)
         bad = finding.severity is not StatusSeverity.OK
-        mark = SEVERITY_MARKS[finding.severity] if bad else GRADES[finding.grade or Grade.REPORTED]
+        mark = finding_mark(finding)
         brief = finding.brief if len(finding.brief) <= width - 2 else ""
         return sign(mark), (f" {brief}", role(mark) if bad and mark is not Mark.UNREADABLE else TextRole.PLAIN)
 

@@ -30,7 +30,7 @@ from hsmctl.screens.state.command_list import DESCRIBE, HELP, LINE, NET, OPEN, O
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import cut_lines, note_lines
+from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import error_details
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
@@ -73,6 +73,7 @@ class InitializationScreen(ClusterPlaceScreen):
     """The initialization of one cluster."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterPlaceScreen.commands, *_OWN)
+    reload_seconds = 30.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, NET, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
@@ -140,6 +141,10 @@ class InitializationScreen(ClusterPlaceScreen):
         super().action_refresh()
         self.read()
 
+    def reload(self) -> None:
+        """Read the progress again."""
+        self.read()
+
     @work(group="ceremony", exclusive=True)
     async def read(self) -> None:
         """Read the progress in the background and move the cursor to the current step."""
@@ -204,7 +209,7 @@ class InitializationScreen(ClusterPlaceScreen):
         said = self._known.transcript[-max(0, room.height - len(lines) - 2) :] if room.height > len(lines) + 2 else ()
         if said:
             lines += [(), ((" TRANSCRIPT", TextRole.STRONG),), *(((f" {line}", TextRole.MUTED),) for line in said)]
-        return cut_lines(lines, room.height, elsewhere="press d")
+        return lines
 
     def _next(self, rung: StepView, standing: InitializationStatus, width: int) -> list[Spans]:
         """How to do the step here, and with which shell command."""

@@ -10,14 +10,14 @@ from typing import ClassVar
 
 from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
 from hsmctl.screens.places.key_commands import KEYS, MARK
-from hsmctl.screens.places.key_details import finding_fact, key_facts
+from hsmctl.screens.places.key_details import KEY_COLUMNS, finding_fact, key_facts
 from hsmctl.screens.places.place import Description
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, SYNC
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import cut_lines, fact_lines, note_lines
+from hsmctl.screens.widgets.detail import fact_lines, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
@@ -25,7 +25,7 @@ from textual import work
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 from hsmctl.cli.form_fields import FieldValues, Form
@@ -33,16 +33,14 @@ from hsmctl.key.list_and_generate import Listing
 from hsmctl.key.rules.lint import lint
 from hsmctl.key.rules.lint_rules import RuleSeverity, Violation
 from hsmctl.token.rules.key import Identity, Key
-from hsmctl.token.rules.pkcs11_uri import Uri, uri_of
+from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
 _READING = (((f"{Mark.PENDING.glyph} reading the keys from an HSM", TextRole.ACCENT),),)
 _NO_KEY = (
     (("This user can see no key.", TextRole.STRONG),),
     (("A crypto user sees its own keys, those shared with it, and public keys.", TextRole.MUTED),),
-    (("hsmctl key generate aes --label NAME", TextRole.ACCENT), ("  creates one", TextRole.MUTED)),
+    ((":generate aes --label NAME", TextRole.ACCENT), ("  creates one", TextRole.MUTED)),
 )
-_USES = ("extractable", "encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
-"""Attributes shown in a column: whether a key can be exported, and what it can do."""
 
 
 _TOLD = 6
@@ -57,6 +55,7 @@ class KeyScreen(ClusterPlaceScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterPlaceScreen.commands, *KEYS)
     BINDINGS = bindings(KEYS)
+    reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, MARK, COPY, SYNC, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
@@ -71,6 +70,11 @@ class KeyScreen(ClusterPlaceScreen):
     def data_time(self) -> datetime | None:
         """When the keys were listed."""
         return self._listing.inventory.taken_at if self._listing else None
+
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Not after a login was refused or a password was not entered."""
+        return not isinstance(self._error, Denied | UsageError)
 
     @property
     def selected_id(self) -> str | None:
@@ -125,7 +129,9 @@ class KeyScreen(ClusterPlaceScreen):
         if not self.chosen or (len(self.chosen) > 1 and not field.several):
             self.warn(f"{form.path[-1]} takes one key" if self.chosen else "no key is selected")
             return None
-        known[field.name] = tuple(_name(key, exact=form.changes) for key in self.chosen)
+        known[field.name] = tuple(
+            map(exact_uris(self.keys_table.rows.items) if form.changes else _pair_uri, self.chosen)
+        )
         return known | ({"terms": ()} if form.field("terms") else {})
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
@@ -153,7 +159,7 @@ class KeyScreen(ClusterPlaceScreen):
         self._asking = True
         self._redraw()
         try:
-            self._listing, self._error = await self.survey.keys(self._cluster), None
+            self._listing, self._error = await self.survey.keys(self.cluster), None
             self._findings, ordered = await call(partial(_judged, self._listing.inventory.keys))
             self.keys_table.set_empty_text(_NO_KEY)
             self.keys_table.show(ordered)
@@ -204,7 +210,7 @@ class KeyScreen(ClusterPlaceScreen):
             lines += note_lines(sign(SEVERITIES[each.rule.severity]), f"{rule}  {says}", room.width)
         told = fact_lines(key_facts(key), room.width)
         gap: list[Spans] = [()] if lines and len(lines) + len(told) < room.height else []
-        return cut_lines([*lines, *gap, *told], room.height, elsewhere="press d")
+        return [*lines, *gap, *told]
 
     def _facts(self, key: Key) -> Iterable[Fact]:
         """Broken lint rules and facts of a key."""
@@ -229,7 +235,7 @@ class KeyScreen(ClusterPlaceScreen):
             width=7,
             grows=True,
         )
-        return (*_COLUMNS[:3], lint, *_COLUMNS[3:])
+        return (*KEY_COLUMNS[:3], lint, *KEY_COLUMNS[3:])
 
 
 def _order(key: Key) -> tuple[bytes, str, bytes]:
@@ -255,34 +261,6 @@ def _rules(found: Sequence[Violation]) -> str:
     return "".join(rules[:1]) + (f" +{len(rules) - 1}" if len(rules) > 1 else "")
 
 
-def _name(key: Key, *, exact: bool) -> str:
-    """Return the URI that names the key in a command. `exact` includes the object class."""
-    identity = key.identity
-    return uri_of(identity) if exact else str(Uri(label=identity.label or None, key_id=identity.key_id or None))
-
-
-def _uses(key: Key) -> str:
-    return " ".join(name for name in _USES if name in key.attributes)
-
-
-def _fingerprint(key: Key) -> str:
-    return key.material.digest[:4].hex() if key.material else "–"
-
-
-_COLUMNS: tuple[TableColumn[Key], ...] = (
-    TableColumn(heading=("KEY",), text=lambda key: str(key.identity), role=TextRole.STRONG, width=20, grows=True),
-    TableColumn(
-        heading=("CLASS",), text=lambda key: str(key.identity.object_class), width=10, grows=True, from_width=70
-    ),
-    TableColumn(heading=("TYPE",), text=lambda key: key.algorithm, width=9, grows=True),
-    TableColumn(
-        heading=("ID",),
-        text=lambda key: key.identity.key_id.hex(),
-        role=TextRole.MUTED,
-        width=8,
-        grows=True,
-        from_width=100,
-    ),
-    TableColumn(heading=("USES",), text=_uses, role=TextRole.MUTED, width=16, grows=True),
-    TableColumn(heading=("PRINT",), text=_fingerprint, role=TextRole.MUTED, width=8, from_width=100),
-)
+def _pair_uri(key: Key) -> str:
+    """Return a URI without the object class, so that a command can take the half of a key pair that it needs."""
+    return str(Uri(label=key.identity.label, key_id=key.identity.key_id))

@@ -36,6 +36,7 @@ KEYS = (
     _form("derive", "derive a secret from this key"),
     _form("csr", "create a certificate signing request for this key", changes=False),
     _form("selfsign", "create a self-signed certificate for this key", changes=False),
+    _form("issue", "issue a certificate for a request with this CA key", changes=False),
     _form("set", "change attributes of this key"),
     _form("rename", "change the label of this key"),
     _form("rotate", "create a new key that replaces this one"),

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.places.lab_topology import LabState, active_fault_lines, fault_kind_lines, node_mark, topology_lines
 from hsmctl.screens.places.place import Description, PlaceScreen
+from hsmctl.screens.session_app import SessionApp
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import CLEAR, FILTER, HELP, INJECT, LINE, PLAY, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, side_by_side
@@ -30,6 +32,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.cli.form_fields import FieldValues, Form
 from hsmctl.lab_client.ports import LabFault, LabFaultKind, LabNode
 
 LAB_SECONDS = 30.0
@@ -55,14 +58,15 @@ class LabScreen(PlaceScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*PlaceScreen.commands, INJECT, CLEAR, PLAY)
     BINDINGS = bindings([INJECT, CLEAR, PLAY])
+    reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, REFRESH, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession) -> None:
         self._world: LabState | None = None
         self._error: HsmctlError | None = None
-        self._reading = self._stale = False
         self._said: tuple[str, ...] = ()
         """Messages of the running scenario."""
+        self._at: datetime | None = None
         self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes", empty=_ASKING)
         super().__init__(survey, ("fleet", "lab"), self.nodes)
 
@@ -77,6 +81,11 @@ class LabScreen(PlaceScreen):
         """The id of the selected HSM."""
         return self.nodes.current.hsm_id if self.nodes.current else None
 
+    @property
+    def data_time(self) -> datetime | None:
+        """When the list was read."""
+        return self._at
+
     def body(self) -> ComposeResult:
         """HSM processes and details."""
         yield self.nodes
@@ -86,12 +95,6 @@ class LabScreen(PlaceScreen):
         """Read the state of the lab."""
         super().on_mount()
         self.read()
-
-    def update_data(self, estate: FleetState) -> None:
-        """Read the lab again when AWS is asked again."""
-        super().update_data(estate)
-        if estate.reading and self.is_current:
-            self.read()
 
     def arguments(self, takes: ArgumentKind) -> list[str]:
         """Offer faults, active faults and scenarios for completion."""
@@ -103,6 +106,10 @@ class LabScreen(PlaceScreen):
         if world is not None and takes is ArgumentKind.SCENARIO:
             return list(world.scenarios)
         return list(super().arguments(takes))
+
+    def cluster_values(self, form: Form) -> FieldValues:
+        """Fill in nothing for a fault that is typed with options: not every fault concerns an HSM."""
+        return {} if form.path[0] == "lab" else super().cluster_values(form)
 
     def describe(self, width: int) -> Description | None:
         """The lab's folder, address and options, and all kinds of faults."""
@@ -121,10 +128,17 @@ class LabScreen(PlaceScreen):
         super().action_refresh()
         self.read()
 
+    def reload(self) -> None:
+        """Read the lab again."""
+        self.read()
+
     async def action_inject(self, words: str = "") -> None:
         """Inject a fault at the selected HSM; after its name, the key, user or region it concerns."""
         if self._world is None:
             self.warn("the lab has not answered yet")
+            return
+        if any(word.startswith("-") for word in words.split()):
+            await self.perform(INJECT._replace(form=("lab", "fault", "inject")), words)
             return
         name, *about = words.split()[:2] or [""]
         kind = next((kind for kind in self._world.kinds if kind.name == name), None)
@@ -145,25 +159,18 @@ class LabScreen(PlaceScreen):
     async def action_play(self, name: str = "") -> None:
         """Play a scenario."""
         if name:
-            self.play(name)
+            self.app.run_worker(self._play(name, self.hsmctl_app), group="play", exclusive=True)
         else:
             await self.ask_line("play ")
 
-    @work(group="lab")
+    @work(group="lab", exclusive=True)
     async def read(self) -> None:
-        """Read the lab in the background. Requests made meanwhile lead to one more reading, not to two at a time."""
-        self._stale = True
-        if self._reading:
-            return
-        self._reading = True
+        """Read the lab in the background."""
         try:
-            while self._stale:
-                self._stale = False
-                self._world, self._error = await self._ask(), None
+            self._world, self._error = await self._ask(), None
+            self._at = self.survey.hsmctl.clock.now()
         except HsmctlError as error:
             self._error = error
-        finally:
-            self._reading = False
         self._show()
 
     @work(group="bend")
@@ -173,25 +180,17 @@ class LabScreen(PlaceScreen):
             self.notify(await call(change, seconds=LAB_SECONDS), markup=False)
         except HsmctlError as error:
             self.warn(f"{error}; {error.hint}")
-        self._look_anew()
+        self.hsmctl_app.look_anew()
 
-    @work(group="play", exclusive=True)
-    async def play(self, name: str) -> None:
-        """Play a scenario and show its messages as they arrive."""
+    async def _play(self, name: str, app: SessionApp) -> None:
+        """Play a scenario and show its messages as they arrive. It continues when this screen is closed."""
         self._said = ()
         try:
             async for batch in stream(lambda: self._played(name)):
-                self._said = (*self._said, *batch)
-                self._look_anew()
+                self._said = (*self._said, *(line for text in batch for line in text.splitlines()))
+                app.look_anew()
         except HsmctlError as error:
-            self.warn(f"{error}; {error.hint}")
-        self._look_anew()
-
-    def _look_anew(self) -> None:
-        self.hsmctl_app.look(afresh=True)
-        for cluster in self.survey.estate.clusters or ():
-            self.hsmctl_app.check(cluster)
-        self.read()
+            app.notify(error_text(error), severity="warning", markup=False)
 
     async def _ask(self) -> LabState:
         """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
@@ -241,8 +240,8 @@ class LabScreen(PlaceScreen):
         if self._said:
             lines += [(), ((" SCENARIO", TextRole.STRONG),), *(((f" {text}", TextRole.PLAIN),) for text in self._said)]
         if wide:
-            return side_by_side(lines, fault_kind_lines(world, room.height), width)[: room.height]
-        return [*lines, (), *fault_kind_lines(world, room.height - len(lines) - 1)][: room.height]
+            return side_by_side(lines, fault_kind_lines(world, room.height), width)
+        return [*lines, (), *fault_kind_lines(world, room.height - len(lines) - 1)]
 
     def _columns(self) -> tuple[TableColumn[LabNode], ...]:
         def mark(node: LabNode) -> Spans:

@@ -88,7 +88,7 @@ def fault_kind_lines(world: LabState, room: int) -> Iterator[Spans]:
         return
     yield (" FAULTS YOU CAN INJECT", TextRole.STRONG), ("   i injects one, d lists all", TextRole.MUTED)
     if world.scenarios:
-        yield (" P run    ", TextRole.ACCENT), (" ".join(world.scenarios), TextRole.PLAIN)
+        yield (" P plays  ", TextRole.ACCENT), (" ".join(world.scenarios), TextRole.PLAIN)
     for kind in world.kinds[: room - 2]:
         yield (f" {kind.name:<20}", TextRole.PLAIN), (kind.says, TextRole.MUTED)
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, ClassVar
 
-from hsmctl.screens.places.operation import show_operation
 from hsmctl.screens.places.place import Description, PlaceScreen
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
@@ -106,10 +105,12 @@ class Record:
 class LogScreen(PlaceScreen):
     """The list of journal records."""
 
+    reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession) -> None:
         self._error: HsmctlError | None = None
+        self._at: datetime | None = None
         self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log", empty=_NONE)
         super().__init__(survey, ("fleet", "log"), self.records)
 
@@ -118,6 +119,11 @@ class LogScreen(PlaceScreen):
         """The id of the operation."""
         record = self.records.current
         return str(record.fields["operation"]) if record and "operation" in record.fields else None
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the list was read."""
+        return self._at
 
     def body(self) -> ComposeResult:
         """Records and details."""
@@ -133,11 +139,21 @@ class LogScreen(PlaceScreen):
         """Read the journal again."""
         self.read()
 
+    def reload(self) -> None:
+        """Read the journal again."""
+        self.read()
+
+    def tick(self) -> None:
+        """Update the ages in the table too."""
+        super().tick()
+        if self.is_current:
+            self.table.redraw()
+
     def action_open(self) -> None:
         """Open the operation of the record, or the details if there is none."""
         record = self.records.current
         if record is not None and record.operation:
-            show_operation(self, record.operation)
+            self.hsmctl_app.go("operation", None, record.operation)
         else:
             self.action_describe()
 
@@ -149,6 +165,7 @@ class LogScreen(PlaceScreen):
         except HsmctlError as error:
             self.records.set_empty_text(error_lines(error, self.size.width))
             return
+        self._at = self.survey.hsmctl.clock.now()
         self.records.show(found[::-1])
 
     def describe(self, width: int) -> Description | None:
@@ -167,7 +184,7 @@ class LogScreen(PlaceScreen):
         told += [("from", str(record.fields.get("source") or ""))]
         told += [fact for name, value in record.fields.items() if name not in _CHAIN for fact in _facts(name, value)]
         steps = [_step(number, says, record) for number, says in enumerate(record.steps, 1)]
-        return [*fact_lines(told, room.width), (), *steps][: room.height]
+        return [*fact_lines(told, room.width), (), *steps]
 
     def _columns(self) -> tuple[TableColumn[Record], ...]:
         return (

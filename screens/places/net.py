@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime
 from typing import ClassVar
@@ -11,11 +11,12 @@ from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
 from hsmctl.screens.places.net_matrix import client_columns
 from hsmctl.screens.places.net_paths import client_path_lines, fix_command, path_lines
 from hsmctl.screens.places.place import Description
-from hsmctl.screens.state.background_threads import call, stream
+from hsmctl.screens.state.background_threads import stream
 from hsmctl.screens.state.command import UiCommand, bindings
 from hsmctl.screens.state.command_list import CLIENT, DESCRIBE, FILTER, FIX, HELP, LINE, NEXT_HSM, PROBE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
+from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.widgets.facts import error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
@@ -26,17 +27,15 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age
 from hsmctl.host.rules.probe import probe_targets
-from hsmctl.net.endpoints import Endpoints
-from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.endpoint import Client, parse_client
 from hsmctl.net.rules.finding import PairResult
 
-COLLECT_SECONDS = 90.0
 PROBE_SECONDS = 20.0
 """Time limit for the client hosts to try all HSMs."""
 
 _ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} reading the network configuration from AWS", TextRole.ACCENT),),)
+_NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
 _NOBODY: tuple[Spans, ...] = (
     (("This context has no clients.", TextRole.STRONG),),
     (
@@ -58,6 +57,7 @@ class NetScreen(ClusterPlaceScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterPlaceScreen.commands, NEXT_HSM, PROBE, CLIENT, FIX)
     BINDINGS = bindings([NEXT_HSM, PROBE, CLIENT, FIX])
+    reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (NEXT_HSM, PROBE, FIX, DESCRIBE, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
@@ -66,6 +66,7 @@ class NetScreen(ClusterPlaceScreen):
         self._known = Reachability()
         self._at: datetime | None = None
         self._busy = ""
+        self._probed_in, self._probed_at = survey.epoch, survey.hsmctl.clock.now()
         self._error: HsmctlError | None = None
         self._hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
@@ -104,8 +105,12 @@ class NetScreen(ClusterPlaceScreen):
         return title, list(path_lines(self._known, self.pair, width, whole=True))
 
     def action_refresh(self) -> None:
-        """Read the network again and ignore cached answers."""
-        self.read(fresh=True)
+        """Read the network again."""
+        self.read()
+
+    def reload(self) -> None:
+        """Read the network again."""
+        self.read()
 
     def action_next_hsm(self) -> None:
         """Show the path to the next HSM."""
@@ -126,7 +131,7 @@ class NetScreen(ClusterPlaceScreen):
     def action_client(self, word: str = "") -> None:
         """Add a client."""
         try:
-            _parsed(word)
+            checked_client(word)
         except UsageError as error:
             self.warn(f"{error}; {error.hint}")
         else:
@@ -141,17 +146,15 @@ class NetScreen(ClusterPlaceScreen):
             self.warn("this context has no client host to test from")
 
     @work(group="net", exclusive=True)
-    async def read(self, *, fresh: bool = False) -> None:
+    async def read(self) -> None:
         """Read and explain the network in the background; the old result stays until then."""
         self._tell("reading")
         try:
-            ends = self._ends()
-            if ends.clients:
-                self._known = await call(lambda: self._explained(ends, fresh=fresh), seconds=COLLECT_SECONDS)
-                self._error = None
-                self._at = self.survey.hsmctl.clock.now()
-            else:
-                self.matrix.set_empty_text(_NOBODY)
+            found = await read_paths(self.survey.hsmctl, self.cluster, self._asked)
+            same = self._probed_in == self.survey.epoch and set(_verdicts(self._known)) <= set(_verdicts(found))
+            self._known = replace(found, answers=self._known.answers if same else {})
+            self._error, self._at = None, self.survey.hsmctl.clock.now()
+            self.matrix.set_empty_text(_NOBODY if self.cluster.active_hsms else _NO_HSM)
         except HsmctlError as error:
             self._error = error
             self.matrix.set_empty_text(error_lines(error, self.size.width))
@@ -166,6 +169,7 @@ class NetScreen(ClusterPlaceScreen):
         clients = [entry.name for entry in facade.context.clients if entry.host]
         targets = probe_targets(cluster, (2223,))
         self._known = replace(self._known, answers={})
+        self._probed_in, self._probed_at = self.survey.epoch, facade.clock.now()
         self._tell("probing")
         try:
             until = facade.clock.monotonic() + PROBE_SECONDS
@@ -184,29 +188,6 @@ class NetScreen(ClusterPlaceScreen):
         """Make the columns for the new width."""
         self._fill()
 
-    def _ends(self) -> Endpoints:
-        """Return the cluster and its clients.
-
-        Raises:
-            UsageError: a registered client is invalid.
-        """
-        clients = tuple(_parsed(word) for word in dict.fromkeys((*self._sources, *self._asked)))
-        families = tuple(dict.fromkeys(family for client in clients for family in client.families or (4,)))
-        return Endpoints(cluster=self.cluster, clients=clients, families=families or (4,))
-
-    @property
-    def _sources(self) -> Mapping[str, str]:
-        """The names of the context's clients, by their AWS id or address."""
-        return {entry.source: entry.name for entry in self.survey.hsmctl.context.clients if entry.source}
-
-    def _explained(self, ends: Endpoints, *, fresh: bool) -> Reachability:
-        """Read the network and evaluate all paths, on a thread. Probe results are kept."""
-        found = self.survey.hsmctl.net.collect(ends, fresh=fresh)
-        report = explain(replace(load(found.document), families=ends.families, asked=None))
-        return Reachability(
-            pairs=report.pairs, names=self._sources, answers=self._known.answers, failed_requests=len(found.holes)
-        )
-
     def _tell(self, busy: str) -> None:
         self._busy = busy
         self.verdict.refresh()
@@ -222,7 +203,10 @@ class NetScreen(ClusterPlaceScreen):
         pending: Spans = (sign(Mark.PENDING), (f" {self._busy}  ", TextRole.ACCENT)) if self._busy else ()
         if not self._known.pairs:
             return pending
+        if self._error:
+            return *pending, sign(Mark.UNREADABLE), (f" refresh failed: {self._error}", TextRole.BAD)
         mark, words = self._known.summary()
+        words += f", {age(self.survey.hsmctl.clock.now(), self._probed_at)} ago" if self._known.answers else ""
         return *pending, sign(mark), (f" {words}", role(mark))
 
     def _detail(self, room: Size) -> list[Spans]:
@@ -231,14 +215,6 @@ class NetScreen(ClusterPlaceScreen):
         return client_path_lines(self._known, ways, self.pair, room) if ways and self.pair else []
 
 
-def _parsed(word: str) -> Client:
-    """Return the client that the text names.
-
-    Raises:
-        UsageError: it is no instance, interface, address or prefix.
-    """
-    try:
-        return parse_client(word)
-    except ValueError as error:
-        what = f"{word or 'empty text'} is not an instance, interface, address or range"
-        raise UsageError("client", what, ":client 10.0.1.7") from error
+def _verdicts(known: Reachability) -> Iterator[tuple[str, str, str]]:
+    """What probe results were compared with; when it changes, they are dropped."""
+    return ((pair.client, pair.hsm, pair.verdict) for pair in known.pairs)

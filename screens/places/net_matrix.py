@@ -10,12 +10,11 @@ from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
-from hsmctl.base.text_format import shortened
 from hsmctl.net.rules.finding import PairResult
 
-_PITCHES = (17, 11, 3, 2)
+_PITCHES = (17, 11, 6, 3, 2)
 """Widths of an HSM's column, from wide to narrow; else 1."""
-_NAMED = 11
+_NAMED = 6
 """From this width on, the heading shows the HSM's id, not only its number."""
 _PORT = 9
 _WHY = 28
@@ -82,11 +81,14 @@ def _heads(members: Sequence[tuple[int, str]], pitch: int) -> Sequence[str]:
         lead = " " * (pitch - 1)
         tens = "".join(f"{lead}{number // 10 or ' '}" for number, _ in members)
         ones = "".join(f"{lead}{number % 10}" for number, _ in members)
-        return (tens, ones) if tens.strip() else (ones,)
+        return tens, ones
     numbers = "".join(f"{number:>2}".ljust(pitch) for number, _ in members)
     if pitch < _NAMED:
         return (numbers,)
-    return (numbers, "".join(f" {shortened(hsm, pitch - 2)}".ljust(pitch) for _, hsm in members))
+    return (
+        numbers,
+        "".join(f" {hsm if len(hsm) < pitch else '…' + hsm[2 - pitch :]}".ljust(pitch) for _, hsm in members),
+    )
 
 
 def _cells(known: Reachability, ways: ClientPaths, hsms: Sequence[str], drawn: PairResult, pitch: int) -> Spans:

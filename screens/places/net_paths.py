@@ -47,7 +47,7 @@ def client_path_lines(known: Reachability, ways: ClientPaths, chosen: PairResult
         else:
             named += words
     lines += [(), *named] if named else []
-    return lines[: room.height]
+    return lines
 
 
 def path_lines(

@@ -10,9 +10,9 @@ from hsmctl.screens.places.place import Description, PlaceScreen
 from hsmctl.screens.places.plan_change import confirm_and_resume
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, bindings
-from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, HELP, LINE, RESUME
+from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, RESUME
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.confirm_window import plan_lines as plan_lines
 from hsmctl.screens.widgets.detail import fact_lines, side_by_side
@@ -26,7 +26,7 @@ from textual.geometry import Size
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
-from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.operation import Operation
 
 _NONE: tuple[Spans, ...] = (
     (("Nothing was changed from this machine yet.", TextRole.STRONG),),
@@ -47,12 +47,13 @@ class OperationScreen(PlaceScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*PlaceScreen.commands, RESUME, ABANDON)
     BINDINGS = bindings([RESUME, ABANDON])
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, FILTER, LINE, HELP)
+    reload_seconds = 5.0
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, RESUME, FILTER)
 
     def __init__(self, survey: ContextSession) -> None:
         self._journaled: tuple[Operation, ...] = ()
         self._error: HsmctlError | None = None
-        self._wanted = ""
+        self._at: datetime | None = None
         self.operations: Table[OperationEntry] = Table(self._columns(), lambda line: line.operation_id, id="operations")
         super().__init__(survey, ("fleet", "operation"), self.operations)
 
@@ -67,6 +68,11 @@ class OperationScreen(PlaceScreen):
         """The id of the selected operation."""
         return self.operations.current.operation_id if self.operations.current else None
 
+    @property
+    def data_time(self) -> datetime | None:
+        """When the list was read."""
+        return self._at
+
     def body(self) -> ComposeResult:
         """Operations and details."""
         yield self.operations
@@ -77,35 +83,24 @@ class OperationScreen(PlaceScreen):
         super().on_mount()
         self.read()
 
-    def update_data(self, estate: FleetState) -> None:
-        """Read the journal again when a change has ended."""
-        ended = {run.operation_id for run in estate.runs if not run.running}
-        known = {each.operation_id for each in self._journaled if each.state is not OperationState.OPEN}
-        if ended - known:
-            self.read()
-        super().update_data(estate)
-
     def show(self) -> None:
         """Combine running changes with the journal, newest first."""
         self.operations.set_empty_text(_NONE if self._error is None else error_lines(self._error, self.size.width))
         self.operations.show(self._lines())
-        if self._wanted and self.operations.select(self._wanted):
-            self._wanted = ""
         self.detail.draw(self._detail)
 
-    def update_header(self) -> None:
-        """Update the times."""
-        super().update_header()
-        if any(run.running for run in self.survey.estate.runs):
-            self.operations.redraw()
-            self.detail.refresh()
-
-    def select_operation(self, operation_id: str) -> None:
-        """Select this operation as soon as it is listed."""
-        self._wanted = operation_id
-        self.operations.select(operation_id)
+    def tick(self) -> None:
+        """Update the ages in the table too."""
+        super().tick()
+        if self.is_current:
+            self.table.redraw()
+            self.detail.update()
 
     def action_refresh(self) -> None:
+        """Read the journal again."""
+        self.read()
+
+    def reload(self) -> None:
         """Read the journal again."""
         self.read()
 
@@ -114,6 +109,7 @@ class OperationScreen(PlaceScreen):
         """Read the operations in the background."""
         try:
             self._journaled, self._error = await call(lambda: self.survey.hsmctl.operations.all()), None
+            self._at = self.survey.hsmctl.clock.now()
         except HsmctlError as error:
             self._error = error
         self.show()
@@ -127,9 +123,11 @@ class OperationScreen(PlaceScreen):
             return error_details(line.run.error)
         return line.plan.title, list(plan_lines(line.plan, width))
 
-    def action_resume(self) -> None:
-        """Resume the selected operation."""
-        if self.current is None:
+    def action_resume(self, name: str = "") -> None:
+        """Resume the named operation, or the selected one."""
+        if name and not self.operations.select(name):
+            self.warn(f"there is no operation {name}")
+        elif self.current is None:
             self.warn("only an interrupted operation can be resumed")
         else:
             confirm_and_resume(self, self.current)
@@ -147,8 +145,8 @@ class OperationScreen(PlaceScreen):
         try:
             await call(lambda: self.survey.hsmctl.operations.abandon(operation.operation_id, reason))
         except HsmctlError as error:
-            self.warn(f"{error} · {error.hint}")
-        self.read()
+            self.warn(error_text(error))
+        self.hsmctl_app.look_anew()
 
     def _lines(self) -> list[OperationEntry]:
         account, journaled = self.survey.estate.account, {each.operation_id: each for each in self._journaled}
@@ -179,10 +177,8 @@ class OperationScreen(PlaceScreen):
         told += [*([()] if told else []), *step_lines(line, now), ()]
         said = list(log_lines(line))[-max(1, room.height - len(told)) :]
         if wide:
-            return side_by_side([*told, *said], fact_lines(operation_facts(line), room.width - width), width)[
-                : room.height
-            ]
-        return [*told, *(said or fact_lines(operation_facts(line), room.width))][: room.height]
+            return side_by_side([*told, *said], fact_lines(operation_facts(line), room.width - width), width)
+        return [*told, *(said or fact_lines(operation_facts(line), room.width))]
 
     def _columns(self) -> tuple[TableColumn[OperationEntry], ...]:
         def began(line: OperationEntry) -> str:
@@ -216,13 +212,6 @@ class OperationScreen(PlaceScreen):
 
 def _state(line: OperationEntry) -> Spans:
     return ((line.state, TextRole.PLAIN if line.mark is Mark.REPORTED else role(line.mark)),)
-
-
-def show_operation(place: PlaceScreen, operation_id: str) -> None:
-    """Open the operation screen with this operation selected."""
-    place.hsmctl_app.go("operation", None)
-    if isinstance(place.app.screen, OperationScreen):
-        place.app.screen.select_operation(operation_id)
 
 
 def _seconds(moment: datetime | None) -> float:

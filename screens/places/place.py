@@ -5,14 +5,15 @@ It provides the header, the details of the selected item, and navigation. The ap
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, ClassVar
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from hsmctl.screens.places import table_commands
-from hsmctl.screens.places.command_screen import CommandScreen
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import FILTER, HELP, LINE, OPEN
+from hsmctl.screens.places.refreshing_screen import RefreshingScreen
+from hsmctl.screens.places.unavailable_command import find_command, screen_of
+from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command_list import ABANDON
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.widgets.detail import Detail
@@ -25,8 +26,6 @@ from textual.app import ComposeResult
 from textual.containers import Container
 from textual.geometry import Size
 from textual.message import Message
-
-from hsmctl.base.text_format import age
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
@@ -51,51 +50,54 @@ def _fitting(size: Size) -> Iterator[str]:
         yield max((least, name) for least, name in steps if length >= least)[1]
 
 
-class PlaceScreen(CommandScreen):
+class Location(NamedTuple):
+    """A screen by name, with its cluster and its selected row."""
+
+    noun: str
+    cluster: Cluster | None
+    item: Hashable
+
+
+class PlaceScreen(RefreshingScreen):
     """A screen that can be opened with `:NAME`."""
 
     CSS_PATH: ClassVar[CSSPathType | None] = PLACE_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     HORIZONTAL_BREAKPOINTS = _WIDTHS
     VERTICAL_BREAKPOINTS = _HEIGHTS
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FILTER, LINE, HELP)
-    """The commands in the key line, at most seven."""
 
+    noun = "fleet"
+    """The name it was opened by."""
+
+    @dataclass
     class FormOpened(Message):
         """The form of a shell command is wanted."""
 
-        def __init__(self, place: PlaceScreen, path: Sequence[str], window: WaitWindow) -> None:
-            """`window` covers the place, so that the next keys reach the form."""
-            super().__init__()
-            self.place, self.path, self.window = place, path, window
+        place: PlaceScreen
+        command: UiCommand
+        arguments: str
+        window: WaitWindow
+        """Covers the place, so that the next keys reach the form."""
 
     def __init__(self, survey: ContextSession, path: Sequence[str], table: Table[Any]) -> None:
         """`path` is shown in the header and identifies the screen; `table` has the cursor and is filtered."""
         super().__init__(survey, path, table, " ".join(_fitting(self.app.size)))
-        self._ended = survey.ended
+        self._set_up = False
+        self._detail_of: Hashable = None
+        self._handed_over: tuple[str, str] | None = None
+        """A command that was typed on another screen, with its arguments. It runs when the data is there."""
         self._later: tuple[str, str] | None = None
         """Screen and cluster to open once the clusters are known."""
         self.detail = Detail(id="detail", blank=not survey.estate.answered)
-        self._header = Header(survey.hsmctl.context)
 
     @property
-    def data_time(self) -> datetime | None:
-        """When the data was read."""
-        return self.survey.estate.read_at
-
-    @property
-    def estate(self) -> FleetState:
-        """What is known."""
-        return self.survey.estate
+    def location(self) -> Location:
+        """What leads back here."""
+        return Location(self.noun, self.cluster, self.table.current_identity)
 
     def is_same(self, other: object) -> bool:
         """Return whether it is the same screen of the same context and region."""
         return isinstance(other, PlaceScreen) and (other.path, other.survey) == (self.path, self.survey)
-
-    @property
-    def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands for the key line. Those that cannot be used now are left out later."""
-        return self.main_commands
 
     def describe(self, width: int) -> Description | None:  # noqa: ARG002 - for the places that have something to tell
         """Return all details of the selected item, wrapped to this width."""
@@ -103,8 +105,18 @@ class PlaceScreen(CommandScreen):
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Return values that fill in a form. None means that the form cannot be opened, and the reason was shown."""
-        known = {"cluster": (self.cluster.cluster_id,)} if self.cluster else {}
-        return {name: value for name, value in known.items() if form.field(name)}
+        return self.cluster_values(form)
+
+    def cluster_values(self, form: Form) -> FieldValues:
+        """Return the cluster and the selected HSM, as far as the form takes them."""
+        known = {"cluster": self.cluster.cluster_id if self.cluster else "", "hsm": self.hsm_id, "hsms": self.hsm_id}
+        return {name: (value,) for name, value in known.items() if value and form.field(name)}
+
+    @property
+    def hsm_id(self) -> str:
+        """The id of the selected HSM; empty if the selection is no HSM."""
+        hsms = self.cluster.hsms if self.cluster else ()
+        return next((hsm.hsm_id for hsm in hsms if hsm.hsm_id == self.selected_id), "")
 
     def form_subject(self, form: Form) -> Sequence[Spans]:  # noqa: ARG002 - for the places that have something to tell
         """Return text that names what the form will change."""
@@ -113,12 +125,6 @@ class PlaceScreen(CommandScreen):
     def body(self) -> ComposeResult:
         """The widgets between the header and the key line."""
         yield self.table
-
-    def show(self) -> None:
-        """Show new data."""
-
-    def reload(self) -> None:
-        """Read the screen's own data again, because a change has ended."""
 
     def compose(self) -> ComposeResult:
         """Header, body, and key line."""
@@ -129,59 +135,104 @@ class PlaceScreen(CommandScreen):
 
     def on_mount(self) -> None:
         """Set the focus, restore the table's saved settings, and subscribe to new data."""
+        if self._set_up:  # Textual calls this method again after that of a subclass
+            return
+        self._set_up = True
         self._take_keyboard()
         for table in self.query(Table):
             table_commands.restore(table, self.hsmctl_app)
-        self.hsmctl_app.changed.subscribe(self, self.update_data)
-        self.set_interval(1.0, self.update_header)
-        self.update_data(self.survey.estate)
+        self.hsmctl_app.changed.subscribe(self, self.catch_up)
+        self.set_interval(1.0, self.tick)
+        self.catch_up()
 
-    def update_data(self, _: FleetState) -> None:
+    def update_data(self, estate: FleetState) -> None:
         """Show new data, and open the screen that was waiting for it unless another one was opened meanwhile."""
-        self.show()
-        self.update_header()
-        if self._ended != self.survey.ended:
-            self._ended = self.survey.ended
-            self.reload()
+        super().update_data(estate)
         if self._later and not self._unknown:
             later, self._later = self._later, None
             if self.is_current:
                 self.action_go(*later)
 
-    def update_header(self) -> None:
-        """Update the ages."""
-        if self.is_current:
-            now = self.survey.hsmctl.clock.now()
-            app, old = self.hsmctl_app, age(now, self.data_time)
-            self._header.show(
-                self.path, self.survey, old, app.several, paused=not app.every, late=len(app.background_commands.titles)
-            )
-            self._key_line.show(
-                [(self._way(command), command) for command in self.current_commands if command.runs(self)]
-            )
-            self._count_rows()
-
     def action_go(self, noun: str, name: str = "") -> None:
         """Open a screen, for the named or the current cluster. If the clusters are not known yet, open it later."""
         known = self.survey.estate, self.hsmctl_app.several.estate
         named = (found for estate in known if (found := estate.cluster(name)))
-        cluster = next(named, None) if name else self.cluster or self._only_cluster()
+        cluster = next(named, None) if name else self.cluster
         if cluster is None and self._unknown and (name or self._about_cluster(noun)):
             self._later = (noun, name)
             self.notify(f"{noun} opens when AWS has listed the clusters", markup=False)
+        elif noun == "hsm":
+            self._go_to_hsm(name or self.hsm_id)
         elif name and cluster is None:
             self.warn(f"there is no cluster {name}")
         else:
             self.hsmctl_app.go(noun, cluster)
 
-    def action_form(self, name: str) -> None:
+    def _go_to_hsm(self, name: str) -> None:
+        """Open the HSM whose id ends like this; without a name, the cluster's worst."""
+        from hsmctl.screens.state.cluster_problems import worst_hsms_first
+
+        estate = self.hsmctl_app.several.estate
+        clusters = estate.clusters or () if name else filter(None, (self.cluster,))
+        found = [
+            (each, hsm) for each in clusters for hsm in worst_hsms_first(each, estate) if hsm.hsm_id.endswith(name)
+        ]
+        if len(found) == 1 or (found and not name):
+            self.hsmctl_app.go("hsm", found[0][0], found[0][1].hsm_id)
+        else:
+            self.warn(f"there is no HSM {name}" if name and not found else "which HSM? :hsm ID")
+
+    async def perform(self, command: UiCommand, argument: str = "") -> None:
+        """Run a command. One of another screen opens that screen first, unless it is a form."""
+        if command.form:
+            self._open_form(command, argument)
+        elif command in self.commands:
+            await super().perform(command, argument)
+        else:
+            self.hsmctl_app.go(screen_of(command.name), self.cluster, self.hsm_id)
+            if isinstance(there := self.app.screen, PlaceScreen) and there is not self:
+                there.call_later(there.take_over, command.name, argument)
+
+    async def take_over(self, name: str, argument: str) -> None:
+        """Run a command that was typed on another screen, as soon as this one has its data."""
+        self._handed_over = name, argument
+        await self.on_worker_state_changed()
+
+    async def on_worker_state_changed(self) -> None:
+        """Do what has waited for the screen's data."""
+        if self._handed_over and not self.busy:
+            (name, argument), self._handed_over = self._handed_over, None
+            command = find_command(name, self.available_commands())
+            if command is None or not self.is_active:
+                self.warn(f"{name} was not run: it is not possible on this screen")
+            elif command is ABANDON:  # it has no plan that would show which row it takes
+                await self.ask_line(f"{name} {argument}")
+            else:
+                await self.perform(command, argument)
+        self.catch_up()
+
+    def action_form(self, name: str, arguments: str = "") -> None:
         """Open the form of a shell command."""
-        path = next(command.form for command in self.commands if command.name == name)
+        self._open_form(next(command for command in self.commands if command.name == name), arguments)
+
+    def _open_form(self, command: UiCommand, arguments: str) -> None:
         from hsmctl.screens.widgets.wait_window import WaitWindow
 
         window = WaitWindow()
         self.app.push_screen(window)
-        self.post_message(self.FormOpened(self, path, window))
+        self.post_message(self.FormOpened(self, command, arguments, window))
+
+    def action_detail_down(self) -> None:
+        """Scroll the details down."""
+        self.detail.scroll_lines(max(1, self.detail.size.height - 2))
+
+    def action_detail_up(self) -> None:
+        """Scroll the details up."""
+        self.detail.scroll_lines(-max(1, self.detail.size.height - 2))
+
+    @on(Header.PathClicked)
+    def _path_clicked(self, event: Header.PathClicked) -> None:
+        self.hsmctl_app.go_up(event.depth)
 
     def action_open(self) -> None:
         """Open the selected item; by default show its details."""
@@ -205,6 +256,8 @@ class PlaceScreen(CommandScreen):
 
     @on(Table.Moved)
     def _moved(self) -> None:
+        if self._detail_of != self.table.current_identity:
+            self._detail_of, self.detail.top = self.table.current_identity, 0
         self.detail.draw(self._detail)
 
     def _detail(self, room: Size) -> Iterable[Spans]:  # noqa: ARG002 - for screens with details
@@ -221,8 +274,4 @@ class PlaceScreen(CommandScreen):
         return self.estate.clusters is None and self.estate.error is None
 
     def _about_cluster(self, noun: str) -> bool:
-        return any(command.name == noun and command.takes is ArgumentKind.CLUSTER for command in self.commands)
-
-    def _only_cluster(self) -> Cluster | None:
-        clusters = self.estate.clusters or ()
-        return clusters[0] if len(clusters) == 1 else None
+        return any(command.name == noun and command.takes for command in self.commands)

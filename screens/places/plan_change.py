@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.hints import error_text
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.operation import Operation, StepState
@@ -49,6 +50,8 @@ def run_covered(
     async def run() -> None:
         try:
             await change(window)
+        except HsmctlError as error:
+            place.warn(error_text(error))
         finally:
             window.leave()
 
@@ -68,12 +71,13 @@ async def confirm_and_apply(place: PlaceScreen, window: WaitWindow, make: Callab
             call(lambda: facade.operations.hindered(facade.timeline.warned(make())), seconds=PLAN_SECONDS)
         )
     except HsmctlError as error:
-        place.warn(f"{error} · {error.hint}" if error.hint else str(error))
+        place.warn(error_text(error))
         return False
     confirmed = await window.ask(ConfirmWindow(plan)) if plan else None
     if confirmed is None:
         place.notify(CANCELLED)
     elif _still_armed(place):
+        place.table.select_next_new()
         _start(place.hsmctl_app, place.survey.apply(confirmed))
     return confirmed is not None
 
@@ -105,7 +109,7 @@ def _start(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> Non
 async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     run = await change
     if run.error is not None:
-        app.notify(str(run.error), title=run.plan.title, severity="error", markup=False, timeout=15)
+        app.notify(error_text(run.error), title=run.plan.title, severity="error", markup=False, timeout=15)
     else:
         app.notify("done", title=run.plan.title, markup=False)
-    app.look(afresh=True)
+    app.look_anew()

@@ -77,6 +77,7 @@ COLUMNS: tuple[TableColumn[PostureResult], ...] = (
 class PostureScreen(ClusterPlaceScreen):
     """The posture check of one cluster and its account."""
 
+    reload_seconds = 900.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, COPY, REFRESH, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
@@ -120,6 +121,10 @@ class PostureScreen(ClusterPlaceScreen):
         """Check the rules again."""
         self.read()
 
+    def reload(self) -> None:
+        """Check the rules again."""
+        self.read()
+
     @work(group="posture", exclusive=True)
     async def read(self) -> None:
         """Read the facts and judge them in the background; the old results stay until then."""
@@ -160,7 +165,7 @@ class PostureScreen(ClusterPlaceScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         found = self.rules.current
-        return fact_lines(_facts(found), room.width)[: room.height] if found else []
+        return fact_lines(_facts(found), room.width) if found else []
 
 
 def _facts(result: PostureResult) -> Iterator[Fact]:

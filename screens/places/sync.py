@@ -146,7 +146,7 @@ class SyncScreen(ClusterPlaceScreen):
         below = room.height - len(lines) - 1
         if below > len(self.check.replicas):
             lines += [(), *replica_lines(self.check, Size(room.width, below))]
-        return with_legend(lines, room.width, room.height)[: room.height]
+        return with_legend(lines, room.width, room.height)
 
 
 def _words(check: SyncCheck) -> tuple[Spans, ...]:

@@ -15,10 +15,11 @@ from hsmctl.screens.places.place import Description
 from hsmctl.screens.state.command import UiCommand, bindings
 from hsmctl.screens.state.command_list import CHECK, COPY, DESCRIBE, FILTER, HELP, HOLD, LINE, RELEASE, USER
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.state.run_coverage_check import COVERAGE_MARKS
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import cut_lines, fact_lines, note_lines
+from hsmctl.screens.widgets.detail import fact_lines, note_lines
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
@@ -114,9 +115,9 @@ class CoverageScreen(ClusterPlaceScreen):
             lines.append(((f"   {finding.grade} by {finding.source}", TextRole.MUTED),))
             mending = finding.repair or _REPAIR.get(finding.severity, "")
             if mending:
-                lines += note_lines(("▸", TextRole.ACCENT), mending, room.width)
+                lines += note_lines(("▸", TextRole.ACCENT), ui_hint(mending), room.width)
             lines.append(())
-        return cut_lines([*lines, *(_counts(report, room.width) if report else ())], room.height)
+        return [*lines, *(_counts(report, room.width) if report else ())]
 
 
 def _counts(report: CoverageReport, width: int) -> Iterator[Spans]:

@@ -9,8 +9,8 @@ from hsmctl.screens.places.check_verdict import key_count, replica_tiles
 from hsmctl.screens.state.cluster_problems import replica_mark
 from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.widgets.detail import tile_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.tiles import tile_lines
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark

@@ -33,8 +33,8 @@ Line = ComparedKey | AgreeingKeys
 """One key, or a group of keys that agree."""
 
 _AGREE = {
-    Cell.UNPROVEN: "present, not proved",
-    Cell.REPORTED: "agree, reported",
+    Cell.UNPROVEN: "present, unproven",
+    Cell.REPORTED: "agree, unproven",
     Cell.PROVED: "agree, proved",
     Cell.UNREADABLE: "not readable",
 }

@@ -8,7 +8,6 @@ from datetime import UTC, datetime, timedelta
 from typing import ClassVar
 
 from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
-from hsmctl.screens.places.operation import show_operation
 from hsmctl.screens.places.place import Description
 from hsmctl.screens.places.timeline_rows import EVENT_COLUMNS, TimelineRow, event_details, event_rows
 from hsmctl.screens.state.background_threads import call
@@ -31,8 +30,6 @@ from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Ti
 
 SECONDS = 45.0
 """Time limit for the sources, in seconds."""
-LIVE = timedelta(seconds=30)
-"""Least age before the list is read again automatically, because CloudTrail allows only two requests per second."""
 USUAL = "24h"
 _NAMED = 2
 """Number of sources named for each reason."""
@@ -52,6 +49,7 @@ class TimelineScreen(ClusterPlaceScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterPlaceScreen.commands, *_OWN)
     BINDINGS = bindings(_OWN)
+    reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, SESSIONS, ALARMS, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
@@ -82,13 +80,10 @@ class TimelineScreen(ClusterPlaceScreen):
         self.verdict.draw(lambda room: self._reach(room.width))
         self.read()
 
-    def update_header(self) -> None:
-        """Read the events again from time to time, if the period ends now."""
-        super().update_header()
-        every = timedelta(seconds=self.hsmctl_app.every)
-        live = self.is_current and every and not self._until and not self._asking and self._error is None
-        if live and self._found and self.survey.hsmctl.clock.now() - self._found.until >= max(LIVE, every):
-            self.read()
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Only if the period ends now."""
+        return not self._until
 
     def describe(self, width: int) -> Description | None:
         """All details of the selected event, or the error."""
@@ -108,9 +103,13 @@ class TimelineScreen(ClusterPlaceScreen):
         if event is None or event.source is not EventSource.JOURNAL or not event.reference:
             self.action_describe()
             return
-        show_operation(self, event.reference)
+        self.hsmctl_app.go("operation", None, event.reference)
 
     def action_refresh(self) -> None:
+        """Read the events again."""
+        self.read()
+
+    def reload(self) -> None:
         """Read the events again."""
         self.read()
 
@@ -200,7 +199,7 @@ class TimelineScreen(ClusterPlaceScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         line = self.events.current
-        return event_details(line, room.width)[: room.height] if line else []
+        return event_details(line, room.width) if line else []
 
 
 def _reasons(unread: Sequence[SourceRead]) -> Mapping[str, Sequence[str]]:
@@ -217,7 +216,7 @@ def parse_time(text: str, now: datetime) -> datetime:
     Raises:
         UsageError: it is neither.
     """
-    ago = re.fullmatch(r"(\d+)([mhd])", text.strip())
+    ago = re.fullmatch(r"(\d{1,5})([mhd])", text.strip())
     if ago:
         return now - timedelta(seconds=int(ago[1]) * _UNITS[ago[2]])
     try:

@@ -1,12 +1,10 @@
-"""Explain why a typed command cannot be used now, and what to do."""
+"""Find a typed command among those of all screens, and explain why one cannot be used now."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from hsmctl.screens.state.command import Situation, UiCommand
+from hsmctl.screens.state.command import Situation, UiCommand, has_client_host, in_lab, needs_initialization
 
 
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
@@ -16,23 +14,55 @@ def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return exact or (beginning[0] if len(beginning) == 1 else None)
 
 
-def why_unavailable(name: str, commands: Sequence[UiCommand], place: Situation) -> str:
-    """Return why this screen's command cannot be used now; empty if it can, or if there is no such command."""
-    command = find_command(name, commands)
-    if command is None or command.runs(place):
-        return ""
-    if command.available(place):
-        return f"{command.name} changes something; type :arm first"
-    return f"{command.name} is not possible in the current state"
+def reachable_commands(own: Sequence[UiCommand], place: Situation) -> tuple[UiCommand, ...]:
+    """Return a screen's commands, then those of other screens that have other names.
 
-
-def why_refused(name: str, commands: Sequence[UiCommand], place: Situation) -> str:
-    """Return why the command cannot be run."""
-    if why := why_unavailable(name, commands, place):
-        return why
+    `:sign`, `:verify` and `:csr` mean the steps of the initialization only while the cluster needs one.
+    """
     from hsmctl.screens.places.all_commands import commands_by_screen
 
-    others = sorted({f":{noun}" for noun, command in commands_by_screen() if command.name == name})
-    if others:
-        return f"{name} is available on another screen: {' '.join(others)}"
-    return f"unknown command {name}; esc, then ? lists all commands"
+    initializing = needs_initialization(place)
+    found = {command.name: command for command in own}
+    for noun, command in sorted(commands_by_screen(), key=lambda pair: (pair[0] == "ceremony") != initializing):
+        found.setdefault(command.name, command._replace(available=in_lab) if noun == "lab" else command)
+    return tuple(found.values())
+
+
+def screen_of(name: str) -> str:
+    """Return the name of the screen that has this command; the fleet only if no other has it."""
+    from hsmctl.screens.places.all_commands import commands_by_screen
+
+    return next((noun for noun, command in commands_by_screen() if command.name == name and noun != "fleet"), "fleet")
+
+
+def read_line(line: str, own: Sequence[UiCommand], place: Situation) -> tuple[UiCommand | None, str]:
+    """Return the command of a `:` line and its arguments. The shell's spelling counts too: `cluster scale --to 8`."""
+    line = line.removeprefix("hsmctl ").strip()
+    commands = reachable_commands(own, place)
+    for command in commands:
+        spelling = " ".join(command.form)
+        if spelling and f"{line} ".startswith(f"{spelling} "):
+            return command, line.removeprefix(spelling).strip()
+    name, _, arguments = line.partition(" ")
+    exact = next((command for command in commands if command.name == name), None)
+    usable = [command for command in own if command.runs(place)]
+    return exact or find_command(name, usable) or find_command(name, commands), arguments.strip()
+
+
+def why_unavailable(command: UiCommand, place: Situation) -> str:
+    """Return why a command cannot be used now, in a few words; empty if it can."""
+    if command.runs(place):
+        return ""
+    if command.available(place):
+        return "the context is read-only" if place.survey.hsmctl.context.read_only else "type :arm first"
+    if command.available is in_lab:
+        return "only in the lab"
+    if command.available is has_client_host:
+        return "the context has no client host"
+    return f"the cluster is {place.cluster.state.upper()}" if place.cluster else "select a cluster first"
+
+
+def why_refused(command: UiCommand, place: Situation) -> str:
+    """Return why a command cannot be used now, as a sentence; empty if it can."""
+    why = why_unavailable(command, place)
+    return why and f"{command.name} {'changes something' if command.available(place) else 'is not possible'}; {why}"

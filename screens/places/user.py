@@ -14,7 +14,8 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, SYNC
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, note_lines, side_by_side
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
@@ -25,13 +26,13 @@ from textual.geometry import Size
 from hsmctl.access.quorum import QuorumState
 from hsmctl.access.user import Users
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.form_fields import FieldValues, Form
 from hsmctl.host.rules.quorum import ApprovalBundle
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import HsmUser, Trouble
+from hsmctl.host.rules.user import HsmUser
 
 USER_SECONDS = 150.0
 """Time limit for cloudhsm-cli on a client host."""
@@ -72,6 +73,7 @@ class UserScreen(ClusterPlaceScreen):
     """The list of users."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterPlaceScreen.commands, *_OWN)
+    reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, SYNC, COPY, FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
@@ -88,6 +90,11 @@ class UserScreen(ClusterPlaceScreen):
     def data_time(self) -> datetime | None:
         """When the users were read."""
         return self._people.at if self._people else None
+
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Not after a login was refused or a password was not entered."""
+        return not isinstance(self._error, Denied | UsageError)
 
     @property
     def selected_id(self) -> str | None:
@@ -124,7 +131,7 @@ class UserScreen(ClusterPlaceScreen):
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, the selected user, and the approval file."""
         known = dict(super().form_values(form) or {})
-        if form.path in _ABOUT_ONE and self.selected_id:
+        if form.path in _ABOUT_ONE and form.field("name") and self.selected_id:
             known["name"] = (self.selected_id,)
         if form.path == ("quorum", "sign") and self._bundle_path:
             known["bundle"] = (self._bundle_path,)
@@ -140,7 +147,11 @@ class UserScreen(ClusterPlaceScreen):
         """Name the user to change, or what is to be approved."""
         if form.path == ("quorum", "sign") and self._bundle:
             return [((f"  {self._bundle.asked_by} asks: {self._bundle.says}", TextRole.STRONG),)]
-        return [((f"  {self.selected_id}", TextRole.STRONG),)] if form.path in _ABOUT_ONE and self.selected_id else []
+        return (
+            [((f"  {self.selected_id}", TextRole.STRONG),)]
+            if form.path in _ABOUT_ONE and form.field("name") and self.selected_id
+            else []
+        )
 
     def action_bundle(self, path: str = "") -> None:
         """Show an approval file; without a path, close it."""
@@ -180,6 +191,8 @@ class UserScreen(ClusterPlaceScreen):
         pending: Spans = (sign(Mark.PENDING), (" loading  ", TextRole.ACCENT)) if self._asking else ()
         if self._people is None:
             return pending
+        if self._error:
+            return *pending, sign(Mark.UNREADABLE), (f" refresh failed: {self._error}", TextRole.BAD)
         users = self._people.users
         wrong = sum(not user.sound for user in users.users)
         partial = users.connected < users.active
@@ -193,12 +206,12 @@ class UserScreen(ClusterPlaceScreen):
         """User and quorum side by side; with little room, the user's problems above the quorum."""
         user, cockpit = self.users.current, list(self._cockpit())
         if user is None:
-            return cockpit[: room.height]
+            return cockpit
         if room.width >= _ROOMY:
             part = room.width * 2 // 5
-            return side_by_side(_told(user, part), cockpit, part)[: room.height]
+            return side_by_side(_told(user, part), cockpit, part)
         amiss = [*_amiss(user, room.width), ()] if user.troubles else []
-        return [*amiss, *cockpit][: room.height]
+        return [*amiss, *cockpit]
 
     def _cockpit(self) -> Iterator[Spans]:
         """The approval file, open tokens, needed approvals, and approvers."""
@@ -224,15 +237,8 @@ def _amiss(user: HsmUser, width: int) -> Iterator[Spans]:
     """Show what is wrong with a user, and how to fix it."""
     for trouble in user.troubles:
         yield from note_lines(sign(Mark.BAD), f"{user.name}: {trouble}", width)
-        yield (
-            ("   ", TextRole.PLAIN),
-            (f"hsmctl {trouble.repair} {shell_word(user.name)}", TextRole.ACCENT),
-            _HERE.get(trouble, _NOWHERE),
-        )
-
-
-_NOWHERE = ("", TextRole.MUTED)
-_HERE = {trouble: ("  or :repair here", TextRole.MUTED) for trouble in Trouble if trouble.repair == "user repair"}
+        fix = ui_hint(f"hsmctl {trouble.repair} {shell_word(user.name)}")
+        yield from wrap_spans(((f"   {fix}", TextRole.ACCENT),), width)
 
 
 def _facts(user: HsmUser) -> Iterator[Fact]:

@@ -31,7 +31,7 @@ def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     )
     others = [user.name for user in state.admins if not user.approves]
     if others:
-        yield (" not registered      ", TextRole.MUTED), (", ".join(others), TextRole.MUTED)
+        yield (" not registered    ", TextRole.MUTED), (", ".join(others), TextRole.MUTED)
     if not needed:
         yield (" next              ", TextRole.MUTED), _first_step(approvers)
 

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
+from hsmctl.screens.state.next_steps import KEYS_CHANGING, KEYS_DIFFER
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.widgets.glyph import rank
@@ -130,7 +131,10 @@ def _difference(cell: Cell, rows: list[ComparedKey], names: list[str]) -> Proble
     keys = listed([str(row.identity) for row in rows], 2)
     does, noun = one if len(replicas) == 1 else many, "key" if len(rows) == 1 else "keys"
     text = f"{listed(replicas, 2)} {does} {noun} {keys}"
-    return Problem(mark=CELLS[cell], brief=f"{len(rows):,} {cell}", text=text, noun="sync")
+    fix = KEYS_CHANGING if cell in (Cell.CHANGING, Cell.HEALING) else KEYS_DIFFER
+    return Problem(
+        mark=CELLS[cell], brief=f"{len(rows):,} {cell}", text=text, noun="sync", fix=fix, hsms=tuple(replicas)
+    )
 
 
 def _unreadable(report: Report) -> Iterator[Problem]:
@@ -141,10 +145,11 @@ def _unreadable(report: Report) -> Iterator[Problem]:
             error = reading.outcome.error
             failed.setdefault(_why(error), []).append((reading.replica.name, error))
     for why, members in failed.items():
+        names = tuple(name for name, _ in members)
         are = "is" if len(members) == 1 else "are"
-        text = f"{listed([name for name, _ in members], 2)} {are} unreadable: {why}"
+        text = f"{listed(names, 2)} {are} unreadable: {why}"
         brief = f"{len(members)} unreadable"
-        yield Problem(mark=Mark.UNREADABLE, brief=brief, noun="sync", text=text, error=members[0][1])
+        yield Problem(mark=Mark.UNREADABLE, brief=brief, noun="sync", text=text, error=members[0][1], hsms=names)
 
 
 def _why(error: HsmctlError) -> str:

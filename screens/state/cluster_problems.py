@@ -6,13 +6,14 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.next_steps import next_step
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.glyph import is_problem, rank
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import CELLS, VERDICTS, Mark
+from hsmctl.base.evidence import Failed, Grade
+from hsmctl.base.marks import CELLS, GRADES, VERDICTS, Mark
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 
@@ -27,7 +28,12 @@ SEVERITY_MARKS = {
     StatusSeverity.PENDING: Mark.PENDING,
 }
 """The symbol of each severity in `hsmctl status`, except OK."""
-_NOUNS = {StatusTopic.USERS: "user", StatusTopic.REACH: "net", StatusTopic.OPERATION: "operation"}
+_NOUNS = {
+    StatusTopic.KEYS: "sync",
+    StatusTopic.USERS: "user",
+    StatusTopic.REACH: "net",
+    StatusTopic.OPERATION: "operation",
+}
 """The screen with details about a topic; the cluster's own screen for all others."""
 _LAST_CHECK, _KEY_COUNT = "sync check", "HsmKeysTokenOccupied"
 """Subjects of findings about the last check and about key counts."""
@@ -79,11 +85,26 @@ def check_mark(check: SyncCheck) -> Mark:
     return seen if check.complete or rank(seen) < rank(Mark.UNREADABLE) else Mark.PENDING
 
 
-def hsm_mark(hsm: Hsm, check: SyncCheck) -> Mark:
-    """Return the symbol of an HSM: its state in AWS, and what its keys showed if it can be asked directly."""
-    if hsm.state is HsmState.DEGRADED:
-        return Mark.BAD
-    return replica_mark(hsm.hsm_id, check) if hsm.state is HsmState.ACTIVE else Mark.PENDING
+def finding_mark(finding: StatusFinding) -> Mark:
+    """Return the symbol of a finding: its severity, or how well it is known that all is well."""
+    return SEVERITY_MARKS.get(finding.severity) or GRADES[finding.grade or Grade.REPORTED]
+
+
+def hsm_mark(hsm: Hsm, cluster: Cluster, estate: FleetState) -> Mark:
+    """Return the symbol of an HSM: the worst of its state, its health, and what its keys showed."""
+    if hsm.state is not HsmState.ACTIVE:
+        return Mark.BAD if hsm.state is HsmState.DEGRADED else Mark.PENDING
+    told = estate.statuses.get(cluster.cluster_id)
+    if told is None:
+        marks = [Mark.UNPROVEN if estate.status_error else Mark.PENDING]
+    else:
+        marks = [SEVERITY_MARKS[each.severity] for each in told.problems if each.about == hsm.hsm_id]
+    return min([replica_mark(hsm.hsm_id, estate.check(cluster)), *marks], key=rank)
+
+
+def worst_hsms_first(cluster: Cluster, estate: FleetState) -> list[Hsm]:
+    """Return the cluster's HSMs: those with problems first, then by zone."""
+    return sorted(cluster.hsms, key=lambda hsm: (rank(hsm_mark(hsm, cluster, estate)), hsm.zone, hsm.hsm_id))
 
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
@@ -103,21 +124,25 @@ def _of_cluster(cluster: Cluster) -> Iterator[Problem]:
     """Problems that DescribeClusters alone shows, by the rules of `hsmctl status`."""
     for finding in (*of_state(cluster), *of_hsms(cluster)):
         if finding.severity is not StatusSeverity.OK:
-            yield Problem(
-                mark=SEVERITY_MARKS[finding.severity], brief=finding.brief, text=finding.says, cluster=cluster
-            )
+            yield _of_finding(finding, finding.says, cluster)
+
+
+def _of_finding(finding: StatusFinding, text: str, cluster: Cluster) -> Problem:
+    hsms = tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id == finding.about)
+    noun = "hsm" if hsms else _NOUNS.get(finding.topic, "cluster")
+    mark, fix = SEVERITY_MARKS[finding.severity], next_step(finding, cluster)
+    return Problem(mark=mark, brief=finding.brief, text=text, noun=noun, fix=fix, hsms=hsms, cluster=cluster)
 
 
 def _of_standing(cluster: Cluster, estate: FleetState) -> Iterator[Problem]:
     """Problems from the other sources, except those that DescribeClusters or the check shows better."""
     told = estate.statuses.get(cluster.cluster_id)
     newer = {*of_hsms(told.cluster), *of_hsms(cluster)} if told else set()
-    better = _seen_better(estate.check(cluster))
     found = told.problems if told else ()
+    better = _seen_better(estate.check(cluster), found)
     shown = [each for each in found if not (each.topic in _SHOWN or each in newer or each.about in better)]
     for each, says in _together(shown):
-        noun = _NOUNS.get(each.topic, "cluster")
-        yield Problem(mark=SEVERITY_MARKS[each.severity], brief=each.brief, text=says, noun=noun, cluster=cluster)
+        yield _of_finding(each, says, cluster)
 
 
 def _together(found: Sequence[StatusFinding]) -> Iterator[tuple[StatusFinding, str]]:
@@ -131,12 +156,13 @@ def _together(found: Sequence[StatusFinding]) -> Iterator[tuple[StatusFinding, s
             yield each, f"{', '.join(alike)}: {why}"
 
 
-def _seen_better(check: SyncCheck) -> Collection[str]:
+def _seen_better(check: SyncCheck, found: Sequence[StatusFinding]) -> Collection[str]:
     """Subjects of findings that the check makes redundant: its own result, and key counts if it read every key.
 
-    Counts that differ while the check finds nothing are still shown, because one of the two must be wrong.
+    Counts that differ while the check finds nothing are still shown, because one of the two must be wrong. So is
+    the result of a later check by another process.
     """
-    if check.at is None:
+    if check.at is None or any(each.about == _LAST_CHECK and each.at and each.at > check.at for each in found):
         return ()
     judged = check.judgement
     whole = judged is not None and judged.report.scope.full and not judged.report.unreadable
@@ -147,7 +173,9 @@ def _of_hold(cluster: Cluster, estate: FleetState) -> Iterator[Problem]:
     hold = estate.holds.get(cluster.cluster_id)
     if hold is not None:
         text = f"on hold by {hold.set_by}, nothing can be deleted: {hold.reason}"
-        yield Problem(mark=Mark.ATTENTION, brief="on hold", text=text, cluster=cluster)
+        yield Problem(
+            mark=Mark.ATTENTION, brief="on hold", text=text, fix=":release REASON ends the hold", cluster=cluster
+        )
 
 
 def _of_check(cluster: Cluster, check: SyncCheck) -> Iterator[Problem]:

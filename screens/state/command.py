@@ -24,6 +24,8 @@ class ArgumentKind(StrEnum):
 
     NOTHING = ""
     CLUSTER = "cluster"
+    HSM = "hsm"
+    OPERATION = "operation"
     THEME = "theme"
     COLUMN = "column"
     SECONDS = "seconds"
@@ -89,11 +91,16 @@ def in_lab(place: Situation) -> bool:
     return place.survey.lab
 
 
+def has_client_host(place: Situation) -> bool:
+    """Whether the context has a client host that SSH reaches."""
+    return any(entry.host for entry in place.survey.hsmctl.context.clients)
+
+
 def accepts_hsm_changes(place: Situation) -> bool:
     """Whether HSMs can be added to and deleted from the screen's cluster."""
     from hsmctl.aws.cluster import ClusterState
 
-    return place.cluster is not None and place.cluster.state is ClusterState.ACTIVE
+    return place.cluster is not None and place.cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)
 
 
 class UiCommand(NamedTuple):
@@ -117,8 +124,10 @@ class UiCommand(NamedTuple):
     """Whether it changes anything; then it is offered only after `:arm`."""
     form: tuple[str, ...] = ()
     """The shell command whose form it opens, such as `key generate`."""
-    early: bool = False
-    """Whether its key takes effect before the next key is read, so that fast typing reaches what it opens."""
+    shorthand: Callable[[str], str] | None = None
+    """Names the field of the form for an argument without its option, as in `:scale 8`."""
+    at_once: bool = False
+    """Whether the form is skipped if the screen knows all that is required."""
 
     def runs(self, place: Situation) -> bool:
         """Return whether the command can be used on this screen now."""
@@ -129,7 +138,7 @@ class UiCommand(NamedTuple):
         if self.noun:
             return f"go({self.name!r}, {argument!r})"
         if self.form:
-            return f"form({self.name!r})"
+            return f"form({self.name!r}, {argument!r})"
         name = f"app.{self.name}" if self.of_app else self.name
         return f"{name}({argument!r})" if self.takes else name
 
@@ -142,12 +151,26 @@ class UiCommand(NamedTuple):
             id=self.name,
             tooltip=self.help,
             show=False,
-            priority=self.early,
         )
+
+
+class Offer(NamedTuple):
+    """A command as the help and the menu of actions list it."""
+
+    command: UiCommand
+    keys: tuple[str, ...]
+    why_not: str
+    """Why it cannot be used now; empty if it can."""
 
 
 _KEYCAPS = {
     "colon": ":",
+    "asterisk": "*",
+    "exclamation_mark": "!",
+    "full_stop": ".",
+    "minus": "-",
+    "left_square_bracket": "[",
+    "right_square_bracket": "]",
     "slash": "/",
     "question_mark": "?",
     "right": "→",
@@ -184,14 +207,6 @@ def completions(
     takes = next((command.takes for command in commands if command.name == name), ArgumentKind.NOTHING)
     found = paths(rest.strip()) if takes is ArgumentKind.PATH else arguments(takes)
     return tuple(f"{name} {argument}" for argument in found if argument.startswith(rest.strip()))
-
-
-def help_text(line: str, commands: Sequence[UiCommand]) -> str:
-    """Return the help text of the command in a `:` line; empty while several match."""
-    name = line.lstrip().partition(" ")[0]
-    found = [command for command in commands if command.name == name]
-    found = found or [command for command in commands if name and command.name.startswith(name)]
-    return found[0].help if len(found) == 1 else ""
 
 
 def form_command(name: str, says: str, *path: str, changes: bool = True) -> UiCommand:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 from hsmctl.screens.state.command import (
     ArgumentKind,
     UiCommand,
     about_cluster,
     accepts_hsm_changes,
+    form_command,
+    has_client_host,
     has_readable_keys,
     in_lab,
 )
@@ -54,13 +58,48 @@ POSTURE = UiCommand(
 )
 LAB = UiCommand(name="lab", help="show the lab; inject faults, play scenarios", key="L", noun=True, available=in_lab)
 LOG = UiCommand(name="log", help="show the journal of this machine", key="l", noun=True)
-NOUNS = (FLEET, CLUSTER, SYNC, KEY, NET, USER, CEREMONY, TIMELINE, POSTURE, OPERATION, LAB, LOG)
+ATTENTION = UiCommand(
+    name="attention", help="list all findings, each with its next step", key="exclamation_mark", noun=True
+)
+OVERVIEW = UiCommand(name="overview", help="show zones, keys, backups, certificates and capacity", key="v", noun=True)
+HSM = UiCommand(
+    name="hsm",
+    help="show one HSM: plots, audit log and network",
+    key="H",
+    label="HSM",
+    noun=True,
+    takes=ArgumentKind.HSM,
+)
+NOUNS = (
+    FLEET,
+    ATTENTION,
+    OVERVIEW,
+    CLUSTER,
+    HSM,
+    SYNC,
+    KEY,
+    NET,
+    USER,
+    CEREMONY,
+    TIMELINE,
+    POSTURE,
+    OPERATION,
+    LAB,
+    LOG,
+)
 """Commands that open a screen."""
 
 OPEN = UiCommand(name="open", help="open the selected item", key="enter")
-BACK = UiCommand(name="back", help="remove the filter, or go back", key="escape")
-FILTER = UiCommand(name="filter", help="show only matching rows", key="slash", early=True)
-LINE = UiCommand(name="line", help="type a command or the name of a screen", key="colon", label="go", early=True)
+BACK = UiCommand(name="back", help="remove the filter, or go up the path", key="escape")
+LAST = UiCommand(name="last", help="return to the last screen", key="minus", of_app=True)
+ACTIONS = UiCommand(name="actions", help="list all that can be done with the selected item", key="a,full_stop")
+DETAIL_DOWN = UiCommand(name="detail_down", help="scroll the details down", key="right_square_bracket")
+DETAIL_UP = UiCommand(name="detail_up", help="scroll the details up", key="left_square_bracket")
+SHELL = UiCommand(
+    name="shell", help="open a shell on a client host", key="S", takes=ArgumentKind.CLIENT, available=has_client_host
+)
+FILTER = UiCommand(name="filter", help="show only matching rows", key="slash")
+LINE = UiCommand(name="line", help="type a command or the name of a screen", key="colon", label="go")
 HELP = UiCommand(name="help", help="explain keys, commands and symbols", key="question_mark")
 REFRESH = UiCommand(name="refresh", help="refresh now", key="r")
 DESCRIBE = UiCommand(name="describe", help="show all details of the selected item", key="d")
@@ -104,23 +143,27 @@ THEME = UiCommand(name="theme", help="change the colour theme", takes=ArgumentKi
 QUIT = UiCommand(name="quit", help="quit hsmctl", key="q", of_app=True)
 LOOKING = (SORT, TURN, HIDE, SAVE, PAUSE, EVERY)
 SESSION = (ARM, DISARM, CONTEXT, REGION, THEME, STOP, QUIT)
-BASIC = (OPEN, BACK, FILTER, LINE, HELP, REFRESH, DESCRIBE, COPY)
+BASIC = (OPEN, BACK, LAST, ACTIONS, FILTER, LINE, HELP, REFRESH, DESCRIBE, COPY, DETAIL_DOWN, DETAIL_UP, SHELL)
 SECTIONS = (("EVERY SCREEN", BASIC), ("TABLES AND REFRESH", LOOKING), ("SESSION", SESSION))
 """Groups in the help for the commands that every screen has."""
 COMMON = (*BASIC, *LOOKING, *SESSION, *NOUNS)
 """Commands that every screen has."""
-ADD = UiCommand(
-    name="add",
-    help="add HSMs in these zones; by default in the zone with the fewest",
-    takes=ArgumentKind.ZONE,
-    changes=True,
-    available=accepts_hsm_changes,
+
+
+def _hsm_change(verb: str, says: str, takes: ArgumentKind) -> UiCommand:
+    return form_command(verb, says, "hsm", verb)._replace(takes=takes, available=accepts_hsm_changes, at_once=True)
+
+
+def _count_or_zone(word: str) -> str:
+    return "count" if word.isdecimal() else "zones" if re.fullmatch(r"[a-z-]+-\d[a-z]", word) else ""
+
+
+ADD = _hsm_change("add", "add an HSM, a number of them, or one in each named zone", ArgumentKind.ZONE)._replace(
+    shorthand=_count_or_zone
 )
-REMOVE = UiCommand(name="remove", help="delete the selected HSM", changes=True, available=accepts_hsm_changes)
-REPLACE = UiCommand(
-    name="replace", help="replace the selected HSM with a new one", changes=True, available=accepts_hsm_changes
-)
-RESUME = UiCommand(name="resume", help="resume the interrupted operation", changes=True)
+REMOVE = _hsm_change("remove", "delete the selected HSM, or the named ones", ArgumentKind.HSM)
+REPLACE = _hsm_change("replace", "replace the selected or named HSM with a new one", ArgumentKind.HSM)
+RESUME = UiCommand(name="resume", help="resume the interrupted operation", takes=ArgumentKind.OPERATION, changes=True)
 ABANDON = UiCommand(
     name="abandon", help="close an interrupted operation without finishing it", takes=ArgumentKind.REASON, changes=True
 )

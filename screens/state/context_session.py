@@ -7,6 +7,7 @@ widget.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
@@ -21,6 +22,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
 
 if TYPE_CHECKING:
+    from hsmctl.screens.state.outside_changes import Circumstances
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.state.sync_check import SyncCheck
 
@@ -38,8 +40,9 @@ KEYS_SECONDS = 180.0
 """Time limit for listing keys, including the time to type a password."""
 STAND_SECONDS = 20.0
 """Time limit for the status sources; those that have not answered count as unknown."""
-STAND_EVERY = timedelta(minutes=5)
-"""Age from which the status is read again automatically."""
+LAB_PACE = 5
+STAND_EVERY = 300.0
+"""Age in seconds from which the status is read again automatically."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
@@ -53,6 +56,11 @@ class ContextSession:
         context = hsmctl.context
         self.estate = FleetState(account=context.account_id or "", region=context.region or "")
         self._publish = publish
+        self.epoch = 0
+        """Counts the moments at which everything read before became outdated."""
+        self._read_in: dict[str, int] = {}
+        """The epoch in which the last reading began: of the status, and of each cluster's keys."""
+        self._circumstances: Circumstances | None = None
         self._standing = False
 
     @property
@@ -66,18 +74,39 @@ class ContextSession:
             return
         self._know(self.estate._replace(reading=True))
         try:
-            await self._read_clusters()
-            await self.read_holds()
+            epoch = None
+            while epoch != self.epoch:
+                epoch = self.epoch
+                await self._read_clusters()
+                await self.read_holds()
+                await self._notice_changes()
         finally:
             self._know(self.estate._replace(reading=False))
+
+    def outdate(self) -> None:
+        """Have everything read again, including what is being read now."""
+        self.epoch += 1
+
+    def interval(self, seconds: float) -> timedelta:
+        """Return the time between two automatic readings; shorter in the lab, where they cost nothing."""
+        return timedelta(seconds=seconds / LAB_PACE if self.lab else seconds)
+
+    async def _notice_changes(self) -> None:
+        from hsmctl.screens.state.outside_changes import read_circumstances
+
+        with suppress(HsmctlError):  # then everything is still read again at its interval
+            now = await call(partial(read_circumstances, self.hsmctl, self.estate.clusters or (), lab=self.lab))
+            if self._circumstances and now.outdate(self._circumstances):
+                self.outdate()
+            self._circumstances = now
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
         now, then = self.hsmctl.clock.now(), self.estate.status_read_at
-        old = then is None or now - then >= STAND_EVERY or self.estate.statuses.keys() != self._known()
-        if self._standing or not (old or afresh) or not self.estate.clusters:
+        old = then is None or now - then >= self.interval(STAND_EVERY) or self.estate.statuses.keys() != self._known()
+        if self._standing or not (old or afresh or self._outdated("status")) or not self.estate.clusters:
             return
-        self._standing = True
+        self._standing, self._read_in["status"] = True, self.epoch
         try:
             found = await call(partial(_stand, self.hsmctl), seconds=STAND_SECONDS + 10.0)
             standings = {each.cluster.cluster_id: each for each in found}
@@ -87,6 +116,11 @@ class ContextSession:
         finally:
             self._standing = False
             self._know(self.estate._replace(status_read_at=now))
+        if self._outdated("status"):
+            await self.refresh_status()
+
+    def _outdated(self, what: str) -> bool:
+        return self._read_in.get(what) != self.epoch
 
     def _known(self) -> set[str]:
         return {cluster.cluster_id for cluster in self.estate.clusters or ()}
@@ -121,7 +155,7 @@ class ContextSession:
         check = self.estate.check(cluster)
         if check.running:
             return
-        check = replace(check, running=True)
+        check, self._read_in[cluster.cluster_id] = replace(check, running=True), self.epoch
         self._keep(cluster, check)
         try:
             async for grown in self._checked(cluster, check):
@@ -132,6 +166,8 @@ class ContextSession:
             check = replace(check, error=error)
         finally:
             self._keep(cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.hsmctl.clock.now()))
+        if self.lab and self._outdated(cluster.cluster_id):
+            await self.check(self.estate.cluster(cluster.cluster_id) or cluster)
 
     async def _checked(self, cluster: Cluster, check: SyncCheck) -> AsyncIterator[SyncCheck]:
         if self.by_coverage:
@@ -143,11 +179,6 @@ class ContextSession:
 
         async for grown in check_replicas(self.hsmctl, self._replicas(cluster), check):
             yield grown
-
-    @property
-    def ended(self) -> int:
-        """Number of changes started here that have ended."""
-        return sum(not run.running for run in self.estate.runs)
 
     async def apply(self, plan: Plan) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
@@ -229,8 +260,10 @@ class ContextSession:
         from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 
         check = self.estate.check(cluster)
-        if cluster.state not in RUNNING_STATES or check.running or check.login_refused:
+        if cluster.state not in RUNNING_STATES or check.running:
             return False
+        if check.login_refused or self._outdated(cluster.cluster_id):
+            return self._outdated(cluster.cluster_id)
         old = check.ended is None or self.hsmctl.clock.now() - check.ended >= CHECK_EVERY
         return old or check.replicas != self.hsmctl.replicas(cluster)
 

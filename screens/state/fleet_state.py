@@ -46,6 +46,8 @@ class FleetState(NamedTuple):
     """Why they could not be read the last time."""
     unread: tuple[Problem, ...] = ()
     """Contexts and regions that could not be read, if several are shown together."""
+    awaited: int = 0
+    """Number of contexts and regions that have not answered yet, if several are shown together."""
     runs: tuple[RunningChange, ...] = ()
     """Changes started here, oldest first."""
 
@@ -53,6 +55,13 @@ class FleetState(NamedTuple):
     def answered(self) -> bool:
         """Whether anything is known, even if only an error."""
         return self.clusters is not None or bool(self.error or self.holds_error or self.status_error or self.unread)
+
+    @property
+    def complete(self) -> bool:
+        """Whether every source has answered for every cluster."""
+        if self.clusters is None or self.awaited:
+            return False
+        return all(each.cluster_id in self.statuses and self.check(each).complete for each in self.clusters)
 
     def check(self, cluster: Cluster) -> SyncCheck:
         """Return the last check of a cluster, or an empty one."""

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import chain
 
+from hsmctl.screens.state.cluster_problems import problems_of
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import state_word
 from hsmctl.screens.state.sync_check import SyncCheck
 
@@ -17,6 +19,11 @@ def hsm_problem(cluster: Cluster, name: str, estate: FleetState) -> str:
     """Return everything that is wrong; empty if nothing is known."""
     sources = _of_service(cluster, name), _of_keys(name, estate.check(cluster)), _of_status(cluster, name, estate)
     return " · ".join(dict.fromkeys(chain.from_iterable(sources)))
+
+
+def problems_of_hsm(cluster: Cluster, name: str, estate: FleetState) -> list[Problem]:
+    """Return the cluster's problems that concern this HSM, worst first."""
+    return [problem for problem in problems_of(cluster, estate) if name in problem.hsms]
 
 
 def _of_service(cluster: Cluster, name: str) -> Iterator[str]:
@@ -36,5 +43,5 @@ def _of_status(cluster: Cluster, name: str, estate: FleetState) -> Iterator[str]
     """Findings of `hsmctl status`, such as an unhealthy HSM in CloudWatch."""
     told = estate.statuses.get(cluster.cluster_id)
     for each in told.problems if told else ():
-        if each.topic is StatusTopic.HSM and each.about == name and each.grade is not None:
+        if each.topic is StatusTopic.HSM and each.about == name:
             yield each.brief

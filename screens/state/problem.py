@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.state.hints import ui_hint
+
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
@@ -23,6 +25,10 @@ class Problem:
     """A sentence that names the thing and the cause."""
     noun: str = "cluster"
     """The screen with details."""
+    fix: str = ""
+    """The next step; by default the hint of the error."""
+    hsms: tuple[str, ...] = ()
+    """The HSMs or replicas it is about."""
     cluster: Cluster | None = None
     error: HsmctlError | None = None
     """The error behind it, for the details."""
@@ -30,6 +36,11 @@ class Problem:
     """Context and region, if several are shown and the problem belongs to no cluster."""
 
     @property
+    def next_step(self) -> str:
+        """What to do about it."""
+        return ui_hint(self.fix or (self.error.hint if self.error else "")) or "press r to read it again"
+
+    @property
     def identity(self) -> tuple[str, str]:
         """Identifies the problem after a refresh."""
-        return self.cluster.cluster_id if self.cluster else "", self.text
+        return self.cluster.cluster_id if self.cluster else self.where, self.text

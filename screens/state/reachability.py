@@ -104,7 +104,7 @@ class Reachability:
         told += [f"configuration and probe agree: {agreeing} of {len(both)}"] if both else []
         told += [f"{counted(self.failed_requests, 'request')} to AWS failed"] if self.failed_requests else []
         told += [] if both else ["from AWS's configuration, not tested; c tests it"]
-        return REACHES[worst], " · ".join(told)
+        return min([REACHES[worst], *map(self.mark, self.pairs)], key=rank), " · ".join(told)
 
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:
         """Add a probe result."""

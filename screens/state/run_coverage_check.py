@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.next_steps import KEYS_CHANGING
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.sync_check import SyncCheck
 
@@ -39,6 +40,13 @@ async def check_coverage(hsmctl: Hsmctl, cluster: Cluster, before: SyncCheck) ->
 def _problems(report: CoverageReport) -> list[Problem]:
     """Make a problem of each finding."""
     return [
-        Problem(mark=COVERAGE_MARKS[each.severity], brief=str(each.kind), text=each.sentence, noun="sync")
+        Problem(
+            mark=COVERAGE_MARKS[each.severity],
+            brief=str(each.kind),
+            text=each.sentence,
+            noun="sync",
+            fix=each.repair or KEYS_CHANGING,
+            hsms=(each.name,) if each.name in report.evidence.active else (),
+        )
         for each in report.findings
     ]

@@ -71,6 +71,7 @@ class SessionGroup:
         self.surveys = tuple(surveys)
         self.closed = tuple(closed)
         self._merged: tuple[tuple[FleetState, ...], FleetState] | None = None
+        self._problems: tuple[FleetState | None, tuple[Problem, ...]] = None, ()
         self._whose: Mapping[str, ContextSession] = {}
 
     @property
@@ -93,6 +94,16 @@ class SessionGroup:
             self._merged = known, self._merge(known)
         return self._merged[1]
 
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        """Everything that needs attention, worst first."""
+        estate = self.estate
+        if estate.answered and self._problems[0] is not estate:
+            from hsmctl.screens.state.cluster_problems import all_problems
+
+            self._problems = estate, all_problems(estate)
+        return self._problems[1]
+
     def of(self, cluster: Cluster) -> ContextSession | None:
         """Return the context that the cluster belongs to. If two show the same cluster, the first."""
         return self._whose.get(cluster.cluster_id) if self.many and self.estate else self.surveys[0]
@@ -114,6 +125,7 @@ class SessionGroup:
         return known[0]._replace(
             clusters=None if silent else clusters,
             read_at=min(filter(None, (estate.read_at for estate in known)), default=None),
+            status_read_at=min(filter(None, (estate.status_read_at for estate in known)), default=None),
             reading=any(estate.reading for estate in known),
             error=None,
             status_error=None,
@@ -121,6 +133,7 @@ class SessionGroup:
             holds=_first(estate.holds for estate in known),
             statuses=_first(estate.statuses for estate in known),
             runs=tuple(sorted(chain.from_iterable(estate.runs for estate in known), key=lambda run: run.began)),
+            awaited=sum(not estate.answered for estate in known),
             unread=tuple(self._unread()),
         )
 

@@ -12,6 +12,7 @@ from textwrap import wrap
 from typing import ClassVar
 
 from hsmctl.screens.state.confirmation import deleted_name
+from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.widgets.glyph import ROLES, Span, Spans, TextRole, content, role, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window_size import fit_text
@@ -218,7 +219,7 @@ def _precondition(each: Precondition, head: str, width: int) -> Iterator[Spans]:
     if each.waived:
         yield from _wrapped(("", TextRole.MUTED), None, f"  waived: {each.waived}", TextRole.PLAIN, width)
     elif not each.holds and each.way_out:
-        yield from _wrapped(("", TextRole.MUTED), None, f"  fix: {each.way_out}", TextRole.ACCENT, width)
+        yield from _wrapped(("", TextRole.MUTED), None, f"  fix: {ui_hint(each.way_out)}", TextRole.ACCENT, width)
 
 
 def _step(number: int, step: Step, width: int, *, done: bool) -> Iterator[Spans]:

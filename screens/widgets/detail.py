@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat, zip_longest
 from textwrap import wrap
-from typing import NamedTuple, Self
+from typing import Self
 
-from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.widgets.column import fit_spans
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, needed_filters, rank, role, sign
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
 from textual.content import Content
 from textual.filter import LineFilter
@@ -17,8 +16,7 @@ from textual.geometry import Region, Size
 from textual.strip import Strip
 from textual.widget import Widget
 
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, shortened
+from hsmctl.base.text_format import counted
 
 _PLENTY = 100
 """Number of lines offered to a pane whose height follows its text."""
@@ -41,20 +39,49 @@ class Detail(Widget):
         self._shown: tuple[Size, Sequence[Spans]] | None = None
         """The lines shown and the size they were made for; None if they must be made again."""
         self._brush = SpanPainter(self)
+        self.top = 0
+        """Number of lines scrolled out of sight."""
 
     def draw(self, lines: Callable[[Size], Iterable[Spans]]) -> None:
         """Show the lines that `lines` makes for the widget's size, now and after each resize."""
         self._lines = lines
+        self.update()
+
+    def update(self) -> None:
+        """Make the lines again, and redraw those that have changed."""
         height, shown = self.styles.height, self._shown
         if height is not None and height.is_auto and self._needed(self.size.width) != self._given:
             self.refresh(layout=True)
         elif shown is None or shown[0] != self.size:
             self.refresh()
         else:
-            made = tuple(lines(self.size))
+            made = self._visible(self.size)
             self._shown = self.size, made
             self._rule(made)
             self._redraw(shown[1], made)
+
+    def scroll_lines(self, by: int) -> None:
+        """Scroll, as far as there are hidden lines."""
+        self.top = max(0, self.top + by)
+        self.refresh()
+
+    def on_mouse_scroll_down(self) -> None:
+        """Scroll down."""
+        self.scroll_lines(2)
+
+    def on_mouse_scroll_up(self) -> None:
+        """Scroll up."""
+        self.scroll_lines(-2)
+
+    def _visible(self, size: Size) -> Sequence[Spans]:
+        """Return the lines that fit. In the pane that keys scroll, the last line counts the others."""
+        lines = tuple(self._lines(size))
+        counts = self.id == "detail" and len(lines) > size.height > 1
+        room = size.height - counts
+        self.top = max(0, min(self.top, len(lines) - room))
+        shown, below = lines[self.top : self.top + room], len(lines) - self.top - room
+        words = f"{counted(below, 'more line')}: ] scrolls down" if below else "[ scrolls up"
+        return (*shown, ((f" … {words}", TextRole.MUTED),)) if counts else shown
 
     def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:
         """Redraw, and make the lines again unless only some regions are redrawn."""
@@ -82,7 +109,7 @@ class Detail(Widget):
     def _made(self, size: Size) -> Sequence[Spans]:
         """Return the lines for this size, cached."""
         if self._shown is None or self._shown[0] != size:
-            self._shown = size, tuple(self._lines(size))
+            self._shown = size, self._visible(size)
             self._rule(self._shown[1])
         return self._shown[1]
 
@@ -113,35 +140,6 @@ class Detail(Widget):
             self.refresh(*(Region(0, y, self.size.width, 1) for y in changed))
 
 
-class Tile(NamedTuple):
-    """One HSM or replica."""
-
-    mark: Mark
-    name: str
-    group: str
-    """Its zone or site."""
-    note: str = ""
-    """Something short worth showing, such as the number of keys."""
-    why: str = ""
-    """What is wrong with it."""
-
-
-def tile_lines(shown: Sequence[Tile], room: Size) -> list[Spans]:
-    """Lay out tiles in the most detailed form that fits.
-
-    First a line each with its problem, then whole ids by zone, then shorter ids, and at last only the worst ones.
-    """
-    longest = max((len(tile.name) for tile in shown), default=0)
-    if any(tile.why for tile in shown) and len(shown) <= room.height and room.width >= _TWO:
-        return _told(shown, longest)
-    for width, noted in ((longest, True), (9, True), (9, False), (4, False)):
-        lines = _laid_out(shown, room.width, width, noted=noted)
-        if len(lines) <= room.height:
-            return lines
-    worst_first = [tile._replace(group="") for tile in sorted(shown, key=lambda tile: rank(tile.mark))]
-    return _laid_out(worst_first, room.width, 4, noted=False)[: max(1, room.height)]
-
-
 def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
     """Show a symbol and a sentence, wrapped to this width."""
     first, *more = wrap(text, max(10, width - 4), break_on_hyphens=False) or [""]
@@ -162,6 +160,13 @@ def cut_lines(lines: Sequence[Spans], height: int, *, elsewhere: str = "a taller
 def side_by_side(left: Iterable[Spans], right: Iterable[Spans], width: int) -> list[Spans]:
     """Put two blocks side by side; the left one gets this width."""
     return [(*fit_spans(own, width), *other) for own, other in zip_longest(left, right, fillvalue=())]
+
+
+def in_columns(blocks: Sequence[Sequence[Spans]], width: int) -> list[Spans]:
+    """Put any number of blocks side by side, each with this width."""
+    return [
+        tuple(span for part in row for span in fit_spans(part, width)) for row in zip_longest(*blocks, fillvalue=())
+    ]
 
 
 def fact_lines(pairs: Iterable[tuple[str, str]], width: int = 0) -> list[Spans]:
@@ -188,44 +193,3 @@ def _lines(name: str, value: str, margin: int, width: int) -> Iterator[Spans]:
 
 def _fact(name: str, value: str, margin: int) -> Spans:
     return (f" {name.ljust(margin)}", TextRole.MUTED), (value, TextRole.PLAIN)
-
-
-def _laid_out(shown: Sequence[Tile], room: int, width: int, *, noted: bool) -> list[Spans]:
-    """Lay out tiles with names of at most `width` characters."""
-    names = zone_names(tile.group for tile in shown)
-    margin = max((len(name) for name in names.values()), default=0) + 2
-    note = max((len(tile.note) for tile in shown), default=0) + 1 if noted else 0
-    size = width + note + 4
-    each_line = max(1, (room - margin) // size)
-    lines: list[Spans] = []
-    for group, name in names.items():
-        members = [tile for tile in shown if tile.group == group]
-        for start in range(0, len(members), each_line):
-            head = name if start == 0 else ""
-            spans: list[Span] = [(f" {head.ljust(margin - 1)}", TextRole.MUTED)]
-            for tile in members[start : start + each_line]:
-                spans += _tile(tile, width, note)
-            lines.append(tuple(spans))
-    return lines
-
-
-def _told(shown: Sequence[Tile], width: int) -> list[Spans]:
-    """Show a line for each tile: its zone if that changes, its note, what is wrong."""
-    names = zone_names(tile.group for tile in shown)
-    margin = max(map(len, names.values())) + 2
-    note = max(len(tile.note) for tile in shown) + 1
-    lines: list[Spans] = []
-    for above, tile in zip(chain((None,), shown), shown, strict=False):
-        head = "" if above and above.group == tile.group else names[tile.group]
-        spans = ((f" {head.ljust(margin - 1)}", TextRole.MUTED), *_tile(tile, width, note), (tile.why, TextRole.PLAIN))
-        lines.append(spans)
-    return lines
-
-
-def _tile(tile: Tile, width: int, note: int) -> Iterable[Span]:
-    name = shortened(tile.name, width) if width > 4 else tile.name[-width:]
-    yield sign(tile.mark)
-    yield f" {name.ljust(width)}", role(tile.mark) if rank(tile.mark) <= rank(Mark.PENDING) else TextRole.PLAIN
-    if note:
-        yield tile.note.rjust(note), TextRole.MUTED
-    yield "  ", TextRole.PLAIN

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
+from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
@@ -49,17 +52,29 @@ def hsm_facts(hsm: Hsm) -> Iterable[Fact]:
 def error_details(error: HsmctlError) -> tuple[str, Sequence[Spans]]:
     """Return an error in full: what failed, why, and the next step."""
     lines = [((error.what, TextRole.STRONG),), ((error.why, TextRole.PLAIN),), (("", TextRole.PLAIN),)]
-    return "error", [*lines, (("next  ", TextRole.MUTED), (error.hint or "press r to try again", TextRole.ACCENT))]
+    return "error", [
+        *lines,
+        (("next  ", TextRole.MUTED), (ui_hint(error.hint) or "press r to try again", TextRole.ACCENT)),
+    ]
 
 
 def error_lines(error: HsmctlError, width: int) -> list[Spans]:
     """Show an error in an empty table: what failed, why, and the next step."""
-    hint = wrap(error.hint, max(20, width - 4), break_on_hyphens=False)
+    hint = wrap(ui_hint(error.hint), max(20, width - 4), break_on_hyphens=False)
     return [
         *note_lines(sign(Mark.UNREADABLE), str(error), width - 1),
         *(((f"   {line}", TextRole.ACCENT),) for line in hint),
         ((("   d shows details, r tries again"), TextRole.MUTED),),
     ]
+
+
+def problem_lines(found: Iterable[Problem], width: int) -> list[Spans]:
+    """Show each problem in full, with its next step."""
+    lines: list[Spans] = []
+    for problem in found:
+        lines += note_lines(sign(problem.mark), problem.text, width)
+        lines += wrap_spans((("   next  ", TextRole.MUTED), (problem.next_step, TextRole.ACCENT)), width - 1)
+    return lines
 
 
 def cluster_title(cluster: Cluster) -> str:

@@ -87,6 +87,8 @@ def needed_filters(filters: Sequence[LineFilter]) -> Sequence[LineFilter]:
 
 
 _OTHER = {
+    **dict(zip("▁▂▃▄▅▆▇█×°", "_.-:=+*#x ", strict=True)),
+    **dict.fromkeys("╭╮╰╯┤", "+"),
     "▸": ">",
     "▾": "v",
     "•": "*",

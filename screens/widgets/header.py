@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 
 from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command_list import ATTENTION
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.widgets.glyph import Span, TextRole, content
+from hsmctl.screens.widgets.glyph import Span, TextRole, content, is_problem, role
 from rich.cells import cell_len
 from textual import events
 from textual.content import Content
@@ -16,16 +18,27 @@ from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, shortened
+
+_SHORTEST = 7
+"""Least width of a name in the path."""
 
 
 class Header(Widget):
-    """The path on the left; context, account, region, protection, activity and age on the right."""
+    """The path on the left; findings, context, account, region, protection, activity and age on the right."""
+
+    class PathClicked(Message):
+        """A name of the path was clicked."""
+
+        def __init__(self, depth: int) -> None:
+            super().__init__()
+            self.depth = depth
 
     def __init__(self, context: Context) -> None:
         super().__init__(classes=_accent(context))
         self._path: tuple[str, ...] = ()
         self._facts: tuple[Span, ...] = ()
+        self._drawn: Sequence[Span] = ()
 
     def show(
         self, path: Sequence[str], survey: ContextSession, age: str, several: SessionGroup, *, paused: bool, late: int
@@ -45,23 +58,36 @@ class Header(Widget):
         crumbs += [(text, TextRole.MUTED) for name in above for text in (name, " ▸ ")]
         crumbs.append((here, TextRole.STRONG))
         parts = list(self._facts)
-        while len(parts) > 2 and _width(_joined(parts)) > width - _width(crumbs) - 2:
-            del parts[1]
+        while len(parts) > 2 and parts[2][1] is TextRole.MUTED and _width((*crumbs, *_joined(parts))) > width - 2:
+            del parts[2]
         facts = _joined(parts)
+        for place in range(3, len(crumbs), 2):
+            (name, its), over = crumbs[place], _width((*crumbs, *facts)) + 2 - width
+            crumbs[place] = shortened(name, max(_SHORTEST, len(name) - over)), its
         gap = max(1, width - _width(crumbs) - _width(facts) - 1)
-        return content([[*crumbs, (" " * gap, TextRole.PLAIN), *facts]])
+        self._drawn = [*crumbs, (" " * gap, TextRole.PLAIN), *facts]
+        return content([self._drawn])
+
+    def on_click(self, event: events.Click) -> None:
+        """Go to the clicked name of the path, or from the count to the findings."""
+        place = sum(end <= event.x for end in accumulate(cell_len(text) for text, _ in self._drawn))
+        if place == 2 * len(self._path) + 1:
+            self.post_message(KeyLine.Chosen(ATTENTION))
+        elif place % 2:
+            self.post_message(self.PathClicked(place // 2 + 1))
 
     def _parts(
         self, survey: ContextSession, age: str, several: SessionGroup, late: int, *, paused: bool
     ) -> Iterable[Span]:
-        """Yield the parts. Where there is no room, the second part is dropped, again and again."""
+        """Yield the parts. Where there is no room, account and region are dropped."""
+        yield _attention(several)
         context = survey.hsmctl.context
         lab, estate = context.kind is ContextKind.LAB, survey.estate
         yield ("LAB", TextRole.ACCENT) if lab else (context.name or "no context", TextRole.STRONG)
         if estate.account:
-            yield estate.account, TextRole.PLAIN
+            yield estate.account, TextRole.MUTED
         if estate.region:
-            yield estate.region, TextRole.PLAIN
+            yield estate.region, TextRole.MUTED
         minutes = survey.arming.minutes
         yield (f"ARMED {minutes} min", TextRole.WARN) if minutes else ("RO", TextRole.PLAIN)
         if places := several.count_text():
@@ -77,7 +103,7 @@ class Header(Widget):
 
 
 _LEADING = 3
-"""The last commands of the key line, which lead to all others: `:` and the help."""
+"""The last commands of the key line, which lead to all others: the menu, `:` and the help."""
 
 
 class KeyLine(Widget):
@@ -132,6 +158,13 @@ def _cells(key: str, command: UiCommand) -> int:
 def _label(key: str, command: UiCommand) -> str:
     """Return the text after the key; nothing if the key is the command's name."""
     return "" if key == f":{command.name}" else f"{command.label or command.name} "
+
+
+def _attention(several: SessionGroup) -> Span:
+    """Count the findings; 0 only when every source has answered."""
+    if found := several.problems:
+        return f"! {len(found)}", TextRole.BAD if is_problem(found[0].mark) else role(found[0].mark)
+    return ("! 0", TextRole.GOOD) if several.estate.complete else ("! ?", TextRole.MUTED)
 
 
 def _accent(context: Context) -> str:

@@ -6,17 +6,16 @@ from collections.abc import Iterable, Sequence
 from textwrap import wrap
 from typing import ClassVar
 
-from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.command_list import COMMON, SECTIONS
 from hsmctl.screens.widgets.detail import Detail, side_by_side
-from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.reading_window import ReadingWindow
 from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.theme import WINDOW_CSS
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import VerticalScroll
 from textual.content import Content
-from textual.screen import ModalScreen
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.row_filter import GRAMMAR
@@ -28,17 +27,15 @@ _NAMES = 22
 """Widths of the columns for keys, and for a command with its argument."""
 
 
-class HelpWindow(ModalScreen[None]):
+class HelpWindow(ReadingWindow):
     """The window; it closes without a result."""
 
-    CSS_PATH = WINDOW_CSS
-    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q,question_mark", "dismiss(None)", "close", show=False)]
 
-    def __init__(self, path: Sequence[str], commands: Sequence[tuple[Sequence[str], UiCommand]]) -> None:
+    def __init__(self, path: Sequence[str], offers: Sequence[Offer]) -> None:
         """Show the help of the screen at `path`, with its commands and their keys."""
         super().__init__()
-        self._path, self._keys_of = path, {command: keys for keys, command in commands}
+        self._path, self._offers = path, {offer.command: offer for offer in offers}
 
     def compose(self) -> ComposeResult:
         """The text."""
@@ -64,7 +61,7 @@ class HelpWindow(ModalScreen[None]):
         yield from side_by_side(left, right, width // 2 + 1)
 
     def _sections(self, width: int) -> Iterable[Sequence[Spans]]:
-        commands = list(self._keys_of)
+        commands = list(self._offers)
         own = [command for command in commands if command not in COMMON]
         groups = [("THIS SCREEN", own), ("SCREENS", [command for command in commands if command.noun])]
         groups += [(title, [each for each in commands if each in members]) for title, members in SECTIONS]
@@ -78,7 +75,8 @@ class HelpWindow(ModalScreen[None]):
 
     def _row(self, command: UiCommand) -> tuple[str, str, str]:
         takes = f" {command.takes.upper()}" if command.takes else ""
-        return "  ".join(self._keys_of[command]), f":{command.name}{takes}", command.help
+        _, keys, why_not = self._offers[command]
+        return "  ".join(keys), f":{command.name}{takes} ", f"{command.help} ({why_not})" if why_not else command.help
 
 
 def _keys(keys: str) -> str:

@@ -10,10 +10,14 @@ from textual.binding import Binding, BindingType
 from textual.containers import Vertical
 from textual.content import Content
 from textual.screen import ModalScreen
-from textual.widgets import Input
+from textual.widgets import Input, Static
 
+from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.host.rules.user import check_password
 
+NEW_PASSWORD, AGAIN = "new password of ", ", again"
+"""Beginning of the prompts for a new password, and end of the second one. One window answers both."""
 PATIENCE = 120.0
 """Seconds before the window closes."""
 
@@ -27,6 +31,9 @@ class PasswordWindow(ModalScreen[Secret | None]):
     def __init__(self, prompt: str) -> None:
         super().__init__()
         self._prompt = prompt
+        self._first: Secret | None = None
+        """The first entry of a new password."""
+        self._note = Static("", markup=False)
 
     def compose(self) -> ComposeResult:
         """A field that hides what is typed."""
@@ -34,6 +41,8 @@ class PasswordWindow(ModalScreen[Secret | None]):
             window.border_title = Content(self._prompt)
             window.border_subtitle = "enter submits · esc cancels"
             yield Input(password=True, compact=True)
+            if self._prompt.startswith(NEW_PASSWORD):
+                yield self._note
 
     def on_mount(self) -> None:
         """Start the time limit."""
@@ -42,4 +51,20 @@ class PasswordWindow(ModalScreen[Secret | None]):
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Return the password and clear the field."""
         value, event.input.value = event.value, ""
-        self.dismiss(Secret(value) if value else None)
+        missing = self._missing(value) if self._prompt.startswith(NEW_PASSWORD) else ""
+        if missing:
+            self._note.update(missing)
+        else:
+            self.dismiss(Secret(value) if value else None)
+
+    def _missing(self, value: str) -> str:
+        """Return what to type next for a new password, so that a slip does not end the change."""
+        first, self._first = self._first, None
+        if first is not None:
+            return "" if first == Secret(value) else "the two entries differ; begin again"
+        try:
+            check_password(value)
+        except UsageError as error:
+            return f"{error.why}; type another"
+        self._first = Secret(value)
+        return "type it again"

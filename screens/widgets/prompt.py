@@ -55,8 +55,9 @@ class FilterLine(Horizontal):
         yield self._input
         yield self._count
 
-    def take_keyboard(self) -> None:
-        """Take the focus at once."""
+    def begin(self) -> None:
+        """Take the focus at once, for a new query."""
+        self._input.value = ""
         self.screen.set_focus(self._input)
 
     def say(self, kept: int, total: int) -> None:
@@ -124,7 +125,7 @@ class CommandLine(Vertical):
 
         `says` returns what the line would do, if that is clear.
         """
-        from hsmctl.screens.widgets.line_input import LineInput
+        from textual.widgets import Input
 
         super().__init__()
         self._says = says
@@ -133,12 +134,7 @@ class CommandLine(Vertical):
         self._recalled = len(history)
         self._beginning = beginning
         self._candidates = Static("", classes="candidates", markup=False)
-        self._input = LineInput(compact=True, select_on_focus=False)
-
-    @property
-    def submitted(self) -> bool:
-        """Whether enter was pressed, so that the line will close."""
-        return self._input.submitted
+        self._input = Input(compact=True, select_on_focus=False)
 
     def compose(self) -> ComposeResult:
         """The completions above, the typed line below."""
@@ -162,8 +158,6 @@ class CommandLine(Vertical):
     def refuse(self, why: str) -> None:
         """Show why the line cannot be run, so that it can be corrected."""
         self._candidates.update(Content.styled(why, "$text-warning"))
-        self._input.submitted = False
-        self.take_keyboard()
 
     def action_leave(self) -> None:
         """Close without a command."""

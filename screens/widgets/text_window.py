@@ -5,21 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
-from hsmctl.screens.widgets.glyph import ROLES, Spans, content
-from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.glyph import Spans, content
+from hsmctl.screens.widgets.reading_window import ReadingWindow
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import VerticalScroll
 from textual.content import Content
-from textual.screen import ModalScreen
 from textual.widgets import Static
 
 
-class TextWindow(ModalScreen[None]):
+class TextWindow(ReadingWindow):
     """The window; it closes without a result."""
 
-    CSS_PATH = WINDOW_CSS
-    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,d,enter", "dismiss(None)", "close", show=False),
         Binding("y", "copy", "copy the id", show=False),

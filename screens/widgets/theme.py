@@ -11,9 +11,9 @@ from textual.theme import BUILTIN_THEMES, Theme
 from hsmctl.base.errors import UsageError
 
 PLACE_CSS, WINDOW_CSS = (Path(__file__).parents[1] / f"{name}.tcss" for name in ("place", "window"))
-COVER = "-cover"
-"""The CSS class of a window that keeps keys for the next window."""
 """Styles that the first frame does not need."""
+COVER = "-cover"
+"""The CSS class of a window during which keys wait for the next window."""
 
 DARK = Theme(
     name="hsmctl",

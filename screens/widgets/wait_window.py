@@ -9,17 +9,20 @@ from __future__ import annotations
 import asyncio
 from asyncio import Future
 from collections.abc import Awaitable
-from typing import ClassVar, TypeVar
+from typing import TYPE_CHECKING, ClassVar, TypeVar, cast
 
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
 from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
 from textual.containers import Vertical
-from textual.events import Key
 from textual.screen import ModalScreen
 from textual.widgets import Static
 
 from hsmctl.base.marks import Mark
+
+if TYPE_CHECKING:
+    from hsmctl.screens.session_app import SessionApp
 
 _QUIET = 0.2
 """Seconds after which the window becomes visible, so that it does not flash."""
@@ -32,23 +35,23 @@ class WaitWindow(ModalScreen[None]):
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "cancel", "cancel", show=False)]
 
     def __init__(self, what: str = "checking what the change needs") -> None:
         super().__init__(classes=f"{COVER} -unseen")
         self._what = what
-        self._keys: list[Key] = []
         self._escaped: Future[None] | None = None
         self._over = False
 
     def leave(self) -> None:
         """Uncover the screen below, as soon as no other window is above this one."""
         self._over = True
-        if self.is_active:
-            self.dismiss(None)
+        self.on_screen_resume()
 
     def on_screen_resume(self) -> None:
         """Leave now if that was not possible earlier."""
         if self._over and self.is_active:
+            cast("SessionApp", self.app).key_queue.drop()
             self.dismiss(None)
 
     def compose(self) -> ComposeResult:
@@ -57,19 +60,10 @@ class WaitWindow(ModalScreen[None]):
             window.border_subtitle = "esc cancels"
             yield Static(content([(sign(Mark.PENDING), (f" {self._what}", TextRole.PLAIN))]), markup=False)
 
-    def on_key(self, event: Key) -> None:
-        """Keep the key."""
-        event.stop()
-        event.prevent_default()
-        self.keep(event)
-
-    def keep(self, event: Key) -> None:
-        """Keep a key for the next window. Escape cancels what is awaited."""
-        if event.key == "escape" and self._escaped and not self._escaped.done():
-            self._keys.clear()
+    def action_cancel(self) -> None:
+        """Cancel what is awaited."""
+        if self._escaped and not self._escaped.done():
             self._escaped.set_result(None)
-        else:
-            self._keys.append(Key(event.key, event.character))
 
     async def wait(self, answer: Awaitable[Result]) -> Result | None:
         """Return the answer, or None if escape was pressed first."""
@@ -87,10 +81,7 @@ class WaitWindow(ModalScreen[None]):
         return working.result() if working.done() else None
 
     async def ask(self, window: ModalScreen[Result]) -> Result | None:
-        """Open a window on top, pass it the keys pressed so far, and return its result."""
+        """Open a window on top, which gets the keys pressed so far, and return its result."""
         closed: Future[Result | None] = asyncio.get_running_loop().create_future()
         await self.app.push_screen(window, lambda result: None if closed.done() else closed.set_result(result))
-        for key in self._keys:
-            self.app.post_message(key)
-        self._keys.clear()
         return await closed

@@ -32,7 +32,12 @@ def _checked(stage: Stage) -> bool:
 
 
 EVERYWHERE: dict[str, tuple[str, Seen]] = {
-    "open": ("", "esc closes"),
+    "open": ("", f"▸ {HSMS[0]}"),
+    "last": ("", "nothing needs attention in"),
+    "actions": ("", f"actions · {HSMS[0]}"),
+    "attention": ("", "▸ attention"),
+    "overview": ("", "HSMS BY ZONE"),
+    "hsm": (HSMS[1][-4:], f"▸ {HSMS[1]}"),
     "back": ("", "nothing needs attention in"),
     "filter": ("", "text  !text  column:value"),
     "line": ("", lambda stage: bool(_place(stage).query("CommandLine"))),
@@ -67,6 +72,8 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "log": ("", "▸ log"),
 }
 """Commands of every screen, run on the cluster screen."""
+TESTED_APART = ("shell", "detail_down", "detail_up")
+"""They need a client host or a small terminal: see test_navigation.py."""
 OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     "fleet": {"check": ("", _checked), "create": ("", "cluster create")},
     "cluster": {
@@ -126,6 +133,15 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "alarms": ("", "alarms only"),
     },
     "posture": {},
+    "attention": {},
+    "overview": {},
+    "hsm": {
+        "check": ("", _checked),
+        "since": ("3h", "last 3 h"),
+        "sessions": ("", "crypto_user"),
+        "remove": ("", f"delete {HSMS[0]}"),
+        "replace": ("", "create an HSM"),
+    },
     "operation": {"resume": ("", "only an interrupted operation"), "abandon": ("", ":abandon REASON")},
     "lab": {"inject": ("", ":inject"), "clear": ("", ":clear"), "play": ("", ":play")},
     "log": {},
@@ -145,7 +161,7 @@ async def test_every_command_of_a_place_does_what_it_says(noun: str, tmp_path: P
 
 async def test_every_command_of_all_places_does_what_it_says(tmp_path: Path) -> None:
     async with staged(_world().hsmctl(folder=tmp_path), (120, 40)) as stage:
-        assert {command.name for command in COMMON} == set(EVERYWHERE)
+        assert {command.name for command in COMMON} == {*EVERYWHERE, *TESTED_APART}
         for name, (argument, seen) in EVERYWHERE.items():
             if name != "quit":
                 await _run(stage, "cluster", name, argument, seen)
@@ -179,7 +195,7 @@ async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
     app.survey.hsmctl.clock.sleep(1)
     app.survey.arming.arm()
     if noun != "fleet":
-        app.go(noun, app.survey.estate.cluster(CLUSTER))
+        app.go(noun, app.survey.estate.cluster(CLUSTER), HSMS[0] if noun == "hsm" else "")
     await stage.settle()
     return _place(stage)
 

@@ -105,7 +105,7 @@ async def test_the_first_frame_waits_for_nobody_and_keys_are_answered_meanwhile(
         await stage.sees("asking AWS for the clusters")
         await stage.pilot.press("question_mark")
         await stage.pilot.pause()
-        await stage.sees("EVERY SCREEN")
+        await stage.sees("THIS SCREEN")
         await stage.pilot.press("escape")
         answer.set()
         await stage.settle()
@@ -165,7 +165,7 @@ async def test_an_empty_estate_teaches() -> None:
         await stage.sees("No cluster")
         await stage.sees_line(":arm, :create", "create one; then :ceremony")
         await stage.enter("arm")
-        await stage.sees_line("r refresh  :create  : go")
+        await stage.sees_line("r refresh  :create  a actions")
 
 
 async def test_only_a_lab_is_checked_without_being_asked() -> None:
@@ -237,4 +237,6 @@ async def test_counts_that_differ_are_explained_by_a_check_of_every_hsm_and_by_n
         async with opened(world, size=(160, 40)) as stage:
             await stage.sees_line("✖ lab", f"{HSMS[1]} lacks key db-kek-003")
             await stage.sees_line("ACTIVE", "◍ 4 h")
-            assert stage.text.count("token keys by count") == told, stage.text
+            assert " ".join(each.text for each in stage.app.several.problems).count("token keys by count") == told, (
+                stage.text
+            )

@@ -30,7 +30,7 @@ async def test_a_missing_key_is_the_first_row_with_a_cross_under_its_replica() -
         assert "db-kek-003" in lines[head + 1]
         assert lines[head + 1].index("✖", 5) == lines[head].index("hsm…bbbb")
         assert "2/3" in lines[head + 1]
-        assert "4 keys agree, reported" in lines[head + 2]
+        assert "4 keys agree, unproven" in lines[head + 2]
 
 
 async def test_other_material_is_shown_side_by_side() -> None:
@@ -99,8 +99,8 @@ async def test_the_filter_reaches_the_keys_that_are_folded_and_escape_drops_it()
         await stage.press("escape")
         await stage.sees("300 keys agree")
         await stage.press("escape")
-        await stage.misses("ATTENTION")
-        await stage.sees("CLUSTER")
+        await stage.misses("▸ sync")
+        await stage.sees("fleet ▸ lab")
 
 
 async def test_thirty_two_replicas_are_numbered_and_fit_eighty_columns() -> None:
@@ -165,7 +165,7 @@ async def test_a_cluster_is_held_and_released_with_a_reason(tmp_path: Path) -> N
         await stage.enter("sync")
         await stage.enter("hold db-kek is on one HSM only")
         await stage.sees("on hold by", "db-kek is on one HSM only")
-        await stage.press("escape")
+        await stage.press("escape", "escape")
         await stage.sees_line("! lab", "nothing can be deleted: db-kek")
         await stage.enter("arm")
         await stage.enter("cluster lab")

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import html
-import re
-from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -19,13 +16,8 @@ from hsmctl.app import Hsmctl
 from hsmctl.base.settings import Context
 from hsmctl.cli import form_runner
 
-_PIECE = re.compile(r'<text class="[^"]*" x="([\d.]+)" y="([\d.]+)" textLength[^>]*>([^<]*)</text>')
-"""A piece of text in an exported screenshot."""
-
 NEVER = 3_600.0
 """A refresh interval longer than any test, in seconds."""
-_CELL = 12.2
-"""The width of a cell in an exported screenshot."""
 
 
 @dataclass(frozen=True)
@@ -38,12 +30,8 @@ class Stage:
     @property
     def text(self) -> str:
         """The text of the screen."""
-        lines: dict[float, str] = defaultdict(str)
-        pieces = [(float(y), float(x), piece) for x, y, piece in _PIECE.findall(self.app.export_screenshot())]
-        for y, x, piece in sorted(pieces):
-            text = html.unescape(piece).replace("\xa0", " ").rstrip("\n")
-            lines[y] = lines[y].ljust(round(x / _CELL)) + text
-        return "\n".join(lines.values())
+        drawn = self.app.screen._compositor.render_update(full=True, screen_stack=self.app._background_screens)
+        return "\n".join("".join(strip.text for strip in line) for line in drawn.strips)
 
     def line(self, part: str) -> str:
         """The first line on the screen that has this text."""

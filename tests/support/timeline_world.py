@@ -68,4 +68,4 @@ class FakeAuditLog:
     def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
         if hsm_id in self.errors:
             raise self.errors[hsm_id]
-        return AuditLogEntries(entries=[each for each in self.logs[hsm_id] if since <= each.at <= until])
+        return AuditLogEntries(entries=[each for each in self.logs.get(hsm_id, []) if since <= each.at <= until])

@@ -1,0 +1,45 @@
+"""Give the terminal to `ssh` for a shell on a client host."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from textual.app import App, SuspendNotSupported
+
+from hsmctl.base.settings_entries import ClientEntry
+
+_SSH_FAILED = 255
+
+
+def ssh_command(host: ClientEntry, ssh_config: Path | None) -> list[str]:
+    """Return the command that logs in to a client host."""
+    options = {"-F": ssh_config, "-l": host.user, "-p": host.port, "-o": "ConnectTimeout=20"}
+    return ["ssh", *(word for name, value in options.items() if value for word in (name, str(value))), "--", host.host]
+
+
+def open_shell(app: App[Any], host: ClientEntry, ssh_config: Path | None) -> None:
+    """Hide the UI until the shell ends. Running changes continue on their threads."""
+    try:
+        with app.suspend():
+            why = _run(ssh_command(host, ssh_config))
+    except SuspendNotSupported:
+        why = "there is no terminal"
+    if why:
+        app.notify(f"no shell on {host.name}: {why}", severity="error", markup=False, timeout=15)
+
+
+def _run(command: Sequence[str]) -> str:
+    """Run ssh and return why it failed, if it did. Ctrl-C ends only ssh."""
+    before = signal.signal(signal.SIGINT, lambda *_: None)
+    try:
+        code = subprocess.run(command, check=False).returncode  # noqa: S603 - the host is from the configuration
+    except OSError as error:
+        return f"ssh cannot be started: {error.strerror}"
+    finally:
+        signal.signal(signal.SIGINT, before)
+    return f"the connection failed; {shlex.join(command)} shows why" if code == _SSH_FAILED else ""

@@ -1,0 +1,69 @@
+"""Deliver keys one by one, each after the one before it has had its effect.
+
+Textual sends all keys of a burst to the widget that has the focus when they arrive, and looks up their bindings later.
+Over a slow link, text meant for a window would then reach the screen below it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.theme import COVER
+from textual.app import App
+from textual.dom import DOMNode
+from textual.events import Callback, Key, Paste
+
+LONGEST_WAIT = 3.0
+"""Seconds after which the next key is delivered although a widget is still busy."""
+
+
+class KeyQueue:
+    """The keys and pasted texts that were not delivered yet."""
+
+    def __init__(self, app: App[Any], deliver: Callable[[Key | Paste], Awaitable[None]]) -> None:
+        self._app, self._deliver = app, deliver
+        self._waiting: deque[Key | Paste] = deque()
+        self._ready: DOMNode | None = None
+        """The screen that is known to have set its focus."""
+
+    async def put(self, event: Key | Paste) -> None:
+        """Deliver a key in its turn. Escape cancels a wait, and with it the keys typed ahead."""
+        if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._covered:
+            self.drop()
+            await self._deliver(event)
+        else:
+            self._waiting.append(event)
+            await self.flush()
+
+    async def flush(self) -> None:
+        """Deliver the waiting keys, unless the window they are meant for is still to come."""
+        while self._waiting and self._app.screen_stack and not self._covered:
+            screen, focused = self._app.screen, self._app.focused
+            if screen is not self._ready:
+                await _handled(screen)
+                self._ready = screen
+                continue
+            await self._deliver(self._waiting.popleft())
+            if focused is not None and (screen.is_modal or not isinstance(focused, Table)):
+                for node in focused.ancestors_with_self[:-1]:
+                    await _handled(node)
+
+    def drop(self) -> None:
+        """Forget the waiting keys, because the window they were meant for will not open."""
+        self._waiting.clear()
+
+    @property
+    def _covered(self) -> bool:
+        return self._app.screen.has_class(COVER)
+
+
+async def _handled(node: DOMNode) -> None:
+    """Wait until a widget has handled the messages it has now, or is gone."""
+    done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    if node.post_message(Callback(partial(done.set_result, None))):
+        await asyncio.wait((done, node.task), timeout=LONGEST_WAIT, return_when=asyncio.FIRST_COMPLETED)

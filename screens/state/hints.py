@@ -1,0 +1,60 @@
+"""Name the command of the UI beside the shell command that a hint or a plan suggests."""
+
+from __future__ import annotations
+
+import re
+
+from hsmctl.base.errors import HsmctlError
+
+UI_NAMES = {
+    "backup list": "backups",
+    "backup restore": "restore_backup",
+    "client configure": "configure",
+    "client install-ca": "install_ca",
+    "cluster activate": "activate",
+    "cluster init": "ceremony",
+    "cluster list": "fleet",
+    "cluster modify": "modify",
+    "cluster scale": "scale",
+    "hsm add": "add",
+    "hsm list": "cluster",
+    "hsm remove": "remove",
+    "hsm replace": "replace",
+    "hsm wait": "cluster",
+    "key disable": "disable",
+    "key enable": "enable",
+    "key generate": "generate",
+    "key list": "key",
+    "lab fault": "lab",
+    "lab status": "lab",
+    "login reset": "reset_login",
+    "net explain": "net",
+    "net probe": "probe",
+    "operation abandon": "abandon",
+    "operation list": "operation",
+    "operation resume": "resume",
+    "quorum register": "register",
+    "quorum set": "set_quorum",
+    "quorum sign": "approve",
+    "sync check": "check",
+    "sync hold release": "release",
+    "timeline": "timeline",
+    "user change-password": "password",
+    "user create": "create_user",
+    "user list": "user",
+    "user repair": "repair",
+    "user unlock": "unlock",
+}
+"""Commands of the UI by the shell command that does the same."""
+
+
+def ui_hint(hint: str) -> str:
+    """Add the UI's commands to a hint that names shell commands."""
+    named = re.findall(rf"hsmctl (?:--lab )?({'|'.join(UI_NAMES)})\b", hint)
+    here = ", ".join(dict.fromkeys(f":{UI_NAMES[name]}" for name in named))
+    return f"{hint} (here {here})" if here else hint
+
+
+def error_text(error: HsmctlError) -> str:
+    """Return an error and its next step in one line."""
+    return f"{error} · {ui_hint(error.hint)}" if error.hint else str(error)

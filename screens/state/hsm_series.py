@@ -1,0 +1,89 @@
+"""What was measured of one HSM over time: CloudWatch's metrics, and the checks made on this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from typing import NamedTuple
+
+from hsmctl.app import Hsmctl
+from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.metric_values import Sample
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.status.rules.cluster_findings import HSM1
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.history import PastCheck
+from hsmctl.token.rules.hsm_limits import limits
+
+SECONDS = 20.0
+"""Time limit for all sources."""
+_METRICS = {
+    "keys": KEY_METRIC,
+    "users": USER_METRIC,
+    "sessions": "HsmSessionCount",
+    "unhealthy": UNHEALTHY,
+    "temperature": "HsmTemperature",
+}
+_CHECKS = "check failed"
+
+
+class HsmSeries(NamedTuple):
+    """The values of one measure, oldest first."""
+
+    name: str
+    samples: Sequence[Sample]
+    error: HsmctlError | None = None
+    absent: str = ""
+    """What it means if there are no values."""
+
+    @property
+    def alarm(self) -> bool:
+        """Whether a value above 0 is a problem."""
+        return self.name in ("unhealthy", _CHECKS)
+
+
+class HsmHistory(NamedTuple):
+    """All measures in one period."""
+
+    since: datetime
+    until: datetime
+    series: tuple[HsmSeries, ...]
+
+
+def read_history(hsmctl: Hsmctl, cluster: Cluster, hsm_id: str, since: datetime) -> HsmHistory:
+    """Read all measures at once, on a thread; one that fails hides no other."""
+    names, clock = (*_METRICS, _CHECKS), hsmctl.clock
+    read = partial(_read, hsmctl, cluster, hsm_id, since)
+    found = {
+        name: HsmSeries(name, (), outcome.error) if isinstance(outcome, Failed) else outcome.value
+        for name, outcome in each(names, read, clock=clock, deadline=clock.monotonic() + SECONDS)
+    }
+    return HsmHistory(since, clock.now(), tuple(found[name] for name in names))
+
+
+def _read(hsmctl: Hsmctl, cluster: Cluster, hsm_id: str, since: datetime, name: str) -> HsmSeries:
+    if name == _CHECKS:
+        checks = hsmctl.history.checks(cluster.cluster_id, since)
+        return HsmSeries(name, tuple(_failures(checks, hsm_id)), absent="no check in this period; c checks")
+    span = hsmctl.clock.now() - since
+    samples = hsmctl.ports.metrics.samples(cluster.cluster_id, [hsm_id], _METRICS[name], span).get(hsm_id, ())
+    if name == "users":  # CloudWatch counts the users that can still be created
+        samples = [Sample(one.at, limits(cluster.hsm_type).users - one.value) for one in samples]
+    unpublished = name == "temperature" and cluster.hsm_type != HSM1  # user guide, hsm-metrics-cw
+    return HsmSeries(
+        name, samples, absent=f"not published by {cluster.hsm_type}" if unpublished else "no value in this period"
+    )
+
+
+def _failures(checks: Sequence[PastCheck], hsm_id: str) -> Iterator[Sample]:
+    """Yield 1 for each failed check, else 0. Where HSMs cannot be asked one by one, the cluster's result counts."""
+    for check in checks:
+        own = next((replica for replica in check.replicas if replica.name == hsm_id), None)
+        if own is not None:
+            yield Sample(check.at, float(own.keys is None or own.wrong > 0))
+        elif not check.replicas:
+            yield Sample(check.at, float(not check.well))

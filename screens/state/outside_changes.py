@@ -1,0 +1,36 @@
+"""Notice changes that were made outside the UI and that outdate what it shows."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from hsmctl.app import Hsmctl
+    from hsmctl.aws.cluster import Cluster
+
+
+class Circumstances(NamedTuple):
+    """What is cheap to read at every refresh, and decides whether the rest must be read again."""
+
+    states: frozenset[tuple[str, str]]
+    """Of clusters and HSMs, with their ids."""
+    refused_logins: frozenset[Hashable]
+    lab_faults: frozenset[Hashable]
+
+    def outdate(self, before: Circumstances) -> bool:
+        """Return whether results from before may be wrong now. A new refusal is no reason to try again."""
+        changed = (self.states, self.lab_faults) != (before.states, before.lab_faults)
+        return changed or bool(before.refused_logins - self.refused_logins)
+
+
+def read_circumstances(hsmctl: Hsmctl, clusters: Sequence[Cluster], *, lab: bool) -> Circumstances:
+    """Read them, on a thread.
+
+    Raises:
+        HsmctlError: the refused logins or the lab's faults cannot be read.
+    """
+    states = {(cluster.cluster_id, str(cluster.state)) for cluster in clusters}
+    states |= {(hsm.hsm_id, str(hsm.state)) for cluster in clusters for hsm in cluster.hsms}
+    faults = hsmctl.lab.faults.faults() if lab else ()
+    return Circumstances(frozenset(states), frozenset(hsmctl.logins.refused()), frozenset(faults))

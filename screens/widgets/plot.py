@@ -1,0 +1,71 @@
+"""Plots of values over time, and gauges, drawn with block characters."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from math import ceil
+
+from hsmctl.screens.widgets.column import merge_spans
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
+from textual.geometry import Size
+
+from hsmctl.aws.metric_values import Sample
+from hsmctl.base.text_format import age
+
+_BLOCKS = " ▁▂▃▄▅▆▇█"
+_AXIS = 8
+"""Width of the labels beside a plot."""
+Bars = Sequence[float | None]
+"""A value for each column; None where nothing was measured."""
+
+
+def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width: int) -> Bars:
+    """Spread values of a minute each over columns. A column has its highest value, so that no peak is lost."""
+    bars: list[float | None] = [None] * width
+    step = (until - since) / max(1, width)
+    for sample in samples:
+        first, end = (sample.at - since) // step, (sample.at + timedelta(minutes=1) - since) // step
+        for place in range(max(0, min(first, width - 1)), min(width, max(first + 1, end))):
+            bars[place] = max(sample.value, bars[place] or 0)
+    return bars
+
+
+def _scale(bars: Bars, *, alarm: bool) -> tuple[float, float]:
+    """Return the values at the bottom and the top of a plot; a constant one is drawn from 0."""
+    values = [value for value in bars if value is not None] or [0]
+    low, high = min(values), max(values)
+    if alarm:
+        return 0, high or 1
+    return (low, high) if low < high else (0, 2 * high or 1)
+
+
+def bar_lines(bars: Bars, height: int, *, alarm: bool = False) -> list[Spans]:
+    """Draw bars; a dot stands for no value, never for 0. With `alarm`, every value above 0 is a problem."""
+    low, high = _scale(bars, alarm=alarm)
+
+    def cell(value: float | None, row: int) -> Span:
+        if value is None:
+            return " " if row else "·", TextRole.MUTED
+        eighths = 1 + round((value - low) / (high - low) * (8 * height - 1))
+        its = (TextRole.BAD if value else TextRole.GOOD) if alarm else TextRole.ACCENT
+        return _BLOCKS[max(0, min(8, eighths - 8 * row))], its
+
+    return [tuple(merge_spans(cell(value, row) for value in bars)) for row in reversed(range(height))]
+
+
+def plot_lines(samples: Sequence[Sample], since: datetime, until: datetime, room: Size, *, alarm: bool) -> list[Spans]:
+    """Draw bars with the values at the left and the times below."""
+    width, height = room.width - _AXIS - 2, room.height - 1
+    bars = over_time(samples, since, until, width)
+    low, high = _scale(bars, alarm=alarm)
+    labels = [f"{high:,.0f} ┤", *["│"] * (height - 2), f"{low:,.0f} ┤"]
+    drawn = zip(labels, bar_lines(bars, height, alarm=alarm), strict=True)
+    times = f"{'':{_AXIS}}{age(until, since) + ' ago':<{max(0, width - 3)}}now"
+    return [*(((label.rjust(_AXIS), TextRole.MUTED), *line) for label, line in drawn), ((times, TextRole.MUTED),)]
+
+
+def gauge(part: float, width: int, its: TextRole) -> Spans:
+    """Draw a part between 0 and 1; anything above 0 is visible."""
+    filled = max(0, min(width, ceil(part * width)))
+    return ("▇" * filled, its), ("·" * (width - filled), TextRole.MUTED)
