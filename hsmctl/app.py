@@ -21,9 +21,11 @@ if TYPE_CHECKING:
     from hsmctl.access.user import UserService
     from hsmctl.aws.cluster import Backup
     from hsmctl.change.operations import Playbook
+    from hsmctl.change.rules.plan import Plan
     from hsmctl.host.change_preconditions import ChangePreconditions
     from hsmctl.host.cli_ports import SigningKeys
     from hsmctl.host.ports import Clients
+    from hsmctl.integration.services import IntegrationServices
     from hsmctl.key.repair_plans import KeyRepair
     from hsmctl.kms.services import KmsServices
     from hsmctl.lab_client.lab import LabService
@@ -174,6 +176,19 @@ class Hsmctl(ClusterServices):
         )
 
     @cached_property
+    def integration(self) -> IntegrationServices:
+        """Servers and programs that use keys."""
+        from hsmctl.integration.services import IntegrationServices
+
+        return IntegrationServices(self, self.ports.service_hosts)
+
+    def warned(self, plan: Plan) -> Plan:
+        """The plan with warnings about recent changes of others, and about the services that it can stop."""
+        from hsmctl.integration.rules.deletion_warnings import with_service_warnings
+
+        return with_service_warnings(self.timeline.warned(plan), self.journal.records)
+
+    @cached_property
     def posture(self) -> PostureService:
         """The security posture of clusters and their account."""
         from hsmctl.posture.posture import PostureService
@@ -251,6 +266,7 @@ class Hsmctl(ClusterServices):
             "cluster": lambda: self.cluster.playbook(),
             "client": lambda: self.client.playbook,
             "kms": lambda: self.kms.playbook(),
+            "integration": lambda: self.integration.playbook,
             "mtls": lambda: self.mtls.playbook,
             "backup": lambda: self.backup.playbook(),
             "recovery": lambda: self.recovery.drills.playbook(),

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from hsmctl.host.cli_ports import Consoles
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.ports import Clients
+    from hsmctl.integration.ports import ServiceHosts
     from hsmctl.kms.ports import KmsPorts
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.ports import NetworkCache, NetworkReader
@@ -255,6 +256,14 @@ class Ports:
         from hsmctl.host.io.client_setup import HostClients
 
         return HostClients(self.hosts, self._context.clients, self.clock)
+
+    @cached_property
+    def service_hosts(self) -> ServiceHosts:
+        """The files and services of the client hosts."""
+        from hsmctl.host.io.context_clients import ContextClients
+        from hsmctl.integration.io.shell_host import ShellHosts
+
+        return ShellHosts(ContextClients(self.hosts, self._context.clients, self.clock))
 
     def tokens(self, gate: LoginGate) -> Tokens:
         """Opens PKCS#11 tokens over every transport; each login passes the gate."""

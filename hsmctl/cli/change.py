@@ -79,7 +79,7 @@ def run_change(
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
-    plan = facade.operations.hindered(facade.timeline.warned(plan))
+    plan = facade.operations.hindered(facade.warned(plan))
     if wish.dry_run:
         return session.show(
             PLAN, plan_document(plan), region=plan.region, code=ExitCode.CONFLICT if plan.unmet else ExitCode.OK

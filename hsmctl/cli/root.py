@@ -39,6 +39,7 @@ _SECTIONS: Mapping[str, Mapping[str, str]] = {
         "key": "Manage, use, copy and check keys.",
         "kms": "Manage KMS key stores and their keys, and import keys into KMS.",
         "token": "Show and test PKCS#11 tokens.",
+        "integration": "Set up and check servers and programs that use keys.",
     },
     "Access": {
         "user": "Manage the users of a cluster.",
@@ -79,6 +80,7 @@ MODULES: Mapping[str, str] = {
     "key": "hsmctl.key.commands.key",
     "kms": "hsmctl.kms.commands.kms",
     "token": "hsmctl.key.commands.token",
+    "integration": "hsmctl.integration.commands.integration",
     "user": "hsmctl.access.commands.user",
     "quorum": "hsmctl.access.commands.quorum",
     "mtls": "hsmctl.access.commands.mtls",

@@ -97,6 +97,7 @@ COMMANDS = {
     "posture.diff@1": ["posture", "diff"],
     "posture.report@1": ["posture", "report", "--out", "{folder}/report.html", "--sign", "{folder}/alice.pem"],
     "posture.verify@1": ["posture", "verify", "{folder}/report.html"],
+    "integration.guide@1": ["integration", "guide", "vault"],
     "journal.verify@1": ["journal", "verify"],
     "metrics.file@1": ["metrics", "rules"],
     "user.list@1": ["user", "list"],
@@ -120,6 +121,7 @@ ON_A_TOKEN = {
     *("key.sign@1", "key.verify@1", "key.encrypt@1", "key.decrypt@1", "key.derive@1", "key.import@1", "key.export@1"),
     *("key.wrap@1", "key.unwrap@1", "key.csr@1", "key.selfsign@1", "key.cert.list@1", "key.cert.import@1"),
     *("key.cert.export@1", "key.issue@1"),
+    *("integration.list@1", "integration.show@1", "integration.plan@1", "integration.check@1"),
 }
 """Answers that need a real token; tests/support/key_token.py checks them against their schemas."""
 IN_A_TEAM = {"team.status@1", "team.unlock@1", "team.offline@1"}

@@ -1,0 +1,79 @@
+"""`integration plan`, `apply` and `remove`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+import click
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change_view import PlanShown, plan_document, plan_lines
+from hsmctl.cli.session import Session
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.integration.commands.options import host_option, with_integration_options
+from hsmctl.integration.rules.options import IntegrationOptions
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IntegrationPlanShown:
+    """A plan with the changes of its files."""
+
+    plan: PlanShown
+    files: Mapping[str, str]
+    """The lines that change, by path on the host, without secrets."""
+
+
+@verb("plan", "hsmctl integration plan web --product nginx --server-name a.test --generate ec --self-signed")
+@with_integration_options
+@time_limited("2m")
+def plan(session: Session, options: IntegrationOptions) -> int:
+    """Show what `integration apply` would do, with every line that it would write."""
+    session.check_account()
+    planned = session.hsmctl.integration.plans.apply(options)
+    made = session.hsmctl.operations.hindered(planned.plan)
+    document = IntegrationPlanShown(plan=plan_document(made), files=planned.differences)
+    return session.show(PLAN, document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK)
+
+
+@verb(
+    "apply",
+    "hsmctl integration apply web --product nginx --server-name a.test --generate ec --ca-key ca",
+    "hsmctl integration apply web --key tls-2027 --cert tls-2027.pem",
+    "hsmctl integration apply signer --product java --user build --key code --cert code.pem",
+    "hsmctl integration apply tde --product oracle --host db1",
+)
+@with_integration_options
+@changes
+def apply(session: Session, options: IntegrationOptions, wish: ChangeOptions) -> int:
+    """Set up a server or program to use keys of the HSM, or change or repair its set-up.
+
+    Options that are left out keep their values. The service is restarted only after the test of its configuration. If
+    that test or a TLS handshake fails, the earlier files are put back.
+    """
+    return run_change(session, wish, lambda: session.hsmctl.integration.plans.apply(options).plan)
+
+
+@verb("remove", "hsmctl integration remove web --dry-run", "hsmctl integration remove web --host app1")
+@click.argument("name")
+@host_option
+@changes
+def remove(session: Session, name: str, host: str, wish: ChangeOptions) -> int:
+    """Remove everything that `integration apply` wrote on a host. The keys stay on the HSM."""
+    return run_change(session, wish, lambda: session.hsmctl.integration.plans.remove(name, host))
+
+
+def _lines(shown: IntegrationPlanShown, _: Page) -> Iterator[str]:
+    for path, difference in shown.files.items():
+        yield path
+        yield from (f"  {line.expandtabs(4)}" for line in difference.splitlines())
+        yield ""
+    yield from plan_lines(shown.plan)
+
+
+PLAN: View[IntegrationPlanShown] = View(
+    schema="integration.plan@1", document=IntegrationPlanShown, lines=_lines, names=lambda shown: shown.files
+)

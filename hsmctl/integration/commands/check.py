@@ -1,0 +1,118 @@
+"""`integration check`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from textwrap import wrap
+
+import click
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.text_format import counted
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.integration.commands.options import hosts_option
+from hsmctl.integration.rules.finding import IntegrationFinding, IntegrationLevel, summary, worst
+
+_LEVELS = {"ok": Level.OK, "warn": Level.WARNING, "bad": Level.CRITICAL, "unknown": Level.UNKNOWN}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IntegrationResult:
+    """The check of one integration."""
+
+    name: str | None
+    """Null for a host whose integrations could not be listed."""
+    host: str
+    level: IntegrationLevel
+    findings: tuple[IntegrationFinding, ...]
+
+
+@verb("check", "hsmctl integration check", "hsmctl integration check web --host app1 -o nagios", checks=True)
+@click.argument("names", nargs=-1)
+@hosts_option
+@click.option("--password-file", metavar="FILE", default="", help="File with the password of Oracle's own crypto user.")
+@click.option("--deadline", type=Seconds(), default="90s", show_default=True, help="Time limit.")
+def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], password_file: str, deadline: float) -> int:
+    """Check that services use their keys on the HSM, safely, and would do so after a restart.
+
+    -o wide also lists what is right. Exit 1 if something is wrong, 6 if something is unknown, 3 if everything is.
+    """
+    session.check_account()
+    results = tuple(
+        IntegrationResult(
+            name=each.name or None,
+            host=each.host,
+            level=worst(each.findings),
+            findings=each.findings,
+        )
+        for each in session.hsmctl.integration.checks.check(names, hosts, password_file, seconds=deadline)
+    )
+    return session.show(CHECK, results, code=exit_code(_findings(results)))
+
+
+def exit_code(findings: Sequence[IntegrationFinding]) -> ExitCode:
+    """The exit code for these findings."""
+    if all(each.level is IntegrationLevel.UNKNOWN for each in findings):
+        return ExitCode.UNKNOWN
+    return {IntegrationLevel.BAD: ExitCode.NO, IntegrationLevel.UNKNOWN: ExitCode.PARTIAL}.get(
+        worst(findings), ExitCode.OK
+    )
+
+
+def finding_lines(findings: Sequence[IntegrationFinding], page: Page) -> Iterator[str]:
+    """Each finding in full, and each fix once."""
+    told = {""}
+    for each in findings:
+        line = f"  {each.level.mark.glyph} {each.what}: {each.says}"
+        yield from wrap(
+            line, page.width or len(line), subsequent_indent="    ", break_long_words=False, break_on_hyphens=False
+        )
+        if each.fix not in told:
+            told.add(each.fix)
+            yield f"    fix: {each.fix}"
+
+
+def _findings(results: Sequence[IntegrationResult]) -> list[IntegrationFinding]:
+    return [finding for result in results for finding in result.findings]
+
+
+def _lines(results: tuple[IntegrationResult, ...], page: Page) -> Iterator[str]:
+    for each in results:
+        yield f"{each.level.mark.glyph} {f'{each.name} on ' if each.name else ''}{each.host}: {summary(each.findings)}"
+        yield from finding_lines(
+            [one for one in each.findings if page.wide or one.level is not IntegrationLevel.OK], page
+        )
+
+
+def _cases(result: IntegrationResult) -> Iterator[Case]:
+    for what in dict.fromkeys(each.what for each in result.findings):
+        found = [each for each in result.findings if each.what == what]
+        yield Case(
+            labels={"client": result.host, "integration": result.name or "", "what": what},
+            level=_LEVELS[worst(found)],
+            says="\n".join(each.says for each in found if each.level is not IntegrationLevel.OK),
+        )
+
+
+def _verdict(results: tuple[IntegrationResult, ...]) -> Check:
+    named = sum(each.name is not None for each in results)
+    return Check(
+        level=_LEVELS[worst(_findings(results))],
+        says=f"{counted(named, 'integration')}: {summary(_findings(results))}",
+        figures={"integrations": named, "failing": sum(each.level is IntegrationLevel.BAD for each in results)},
+        cases=[case for each in results for case in _cases(each)],
+    )
+
+
+CHECK: View[tuple[IntegrationResult, ...]] = View(
+    schema="integration.check@1",
+    document=tuple[IntegrationResult, ...],
+    lines=_lines,
+    names=lambda results: [each.name for each in results if each.name],
+    items=lambda results: results,
+    nothing="no integrations to check; hsmctl help integrations shows how to make one",
+    check=_verdict,
+)

@@ -1,0 +1,70 @@
+"""`integration guide`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from textwrap import wrap
+
+import click
+
+from hsmctl.cli.session import Session
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.integration.commands.check import exit_code, finding_lines
+from hsmctl.integration.commands.options import cluster_option, crypto_user_option, password_option
+from hsmctl.integration.rules.finding import IntegrationFinding
+from hsmctl.integration.rules.guides import GUIDES, GuideStep, GuideValues
+from hsmctl.integration.rules.options import check_form
+
+
+@dataclass(frozen=True, slots=True)
+class GuideShown:
+    """The steps for a product, and what was checked."""
+
+    product: str
+    steps: tuple[GuideStep, ...]
+    findings: tuple[IntegrationFinding, ...] = ()
+
+
+@verb("guide", "hsmctl integration guide iis --subject CN=www.example.com", "hsmctl integration guide vault")
+@click.argument("product", type=click.Choice([*GUIDES], case_sensitive=False))
+@click.option("--subject", metavar="NAME", default="", help="Subject of the certificate, for IIS and SignTool.")
+@click.option("--key", metavar="LABEL", default="", help="Key to look for on every HSM. Default for Vault: vault-seal.")
+@cluster_option
+@crypto_user_option
+@password_option
+@time_limited("90s")
+def guide(
+    session: Session, product: str, subject: str, key: str, cluster: str, crypto_user: str, password_file: str
+) -> int:
+    """Print the steps for IIS, AD CS, SignTool, Vault or SQL Server, with the values of the cluster.
+
+    The cluster, the crypto user and the keys are checked; the exit codes are those of `integration check`.
+    """
+    values = GuideValues(subject=subject, key=key, crypto_user=crypto_user)
+    if product == "sqlserver":
+        return session.show_local(GUIDE, GuideShown(product, tuple(GUIDES[product](values))))
+    if crypto_user:
+        check_form("--crypto-user", crypto_user)
+    if key and product == "vault":
+        check_form("key label", key)
+    session.check_account(cluster)
+    found = session.hsmctl.cluster.only(cluster or None)
+    shown = GuideShown(product, *session.hsmctl.integration.guides.guide(product, found, values, password_file))
+    return session.show(GUIDE, shown, region=found.region, code=exit_code(shown.findings))
+
+
+def _lines(shown: GuideShown, page: Page) -> Iterator[str]:
+    for number, step in enumerate(shown.steps, 1):
+        yield from wrap(f"{number}. {step.says}", page.width or 120, subsequent_indent="   ", break_long_words=False)
+        yield from (f"     {line}" for line in step.lines)
+    if shown.findings:
+        yield from ("", "checked:", *finding_lines(shown.findings, page))
+        yield "not checked: the product's host; hsmctl net explain shows whether it can reach the HSMs"
+
+
+GUIDE: View[GuideShown] = View(
+    schema="integration.guide@1", document=GuideShown, lines=_lines, names=lambda shown: [shown.product]
+)

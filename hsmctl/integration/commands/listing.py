@@ -1,0 +1,127 @@
+"""`integration list` and `show`: the records on the hosts. Nothing is checked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.view import Page, View
+from hsmctl.integration.commands.options import host_option, hosts_option
+from hsmctl.integration.rules.files import paths_of
+from hsmctl.integration.rules.integration import Integration, ServiceKey
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IntegrationRow:
+    """An integration as its host records it."""
+
+    name: str
+    host: str
+    product: str
+    library: str
+    module: str
+    cluster_id: str | None
+    token: str | None
+    crypto_user: str | None
+    keys: tuple[ServiceKey, ...]
+    expires: str | None
+    """The day on which the first of its certificates expires."""
+    listen: str | None
+    server_names: tuple[str, ...]
+    upstream: str | None
+    unit: str | None
+    user: str
+    files: tuple[str, ...]
+    """The files that hsmctl wrote or edited."""
+
+
+@verb("list", "hsmctl integration list", "hsmctl integration list --host app1 -o json")
+@hosts_option
+@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit.")
+def list_integrations(session: Session, hosts: tuple[str, ...], deadline: float) -> int:
+    """List the integrations on the client hosts. Exit 6 if some hosts could not be read."""
+    listing = session.hsmctl.integration.records.list(hosts, seconds=deadline)
+    if listing.unread and not listing.integrations:
+        raise next(iter(listing.unread.values()))
+    warnings = tuple(f"{host} was not read: {error}" for host, error in listing.unread.items())
+    rows = tuple(map(_row, listing.integrations))
+    return session.show(LIST, rows, warnings=warnings, code=ExitCode.PARTIAL if warnings else ExitCode.OK)
+
+
+@verb("show", "hsmctl integration show web", "hsmctl integration show web --host app1 -o json")
+@click.argument("name")
+@host_option
+@time_limited("30s")
+def show(session: Session, name: str, host: str) -> int:
+    """Show the keys, settings and files of an integration."""
+    return session.show(SHOW, _row(session.hsmctl.integration.records.find(name, host)))
+
+
+def _row(one: Integration) -> IntegrationRow:
+    from hsmctl.integration.io.certificates import read_certificates
+
+    certificates = [
+        read_certificates(key.certificate, f"the record of {one}")[0] for key in one.keys if key.certificate
+    ]
+    same = ("name", "host", "product", "library", "module", "keys", "server_names", "user")
+    optional = ("cluster_id", "token", "crypto_user", "listen", "upstream", "unit")
+    values: dict[str, Any] = {name: getattr(one, name) or None for name in optional}
+    expires = min((f"{each.not_after:%Y-%m-%d}" for each in certificates), default=None)
+    return IntegrationRow(
+        **{name: getattr(one, name) for name in same}, **values, expires=expires, files=tuple(paths_of(one))
+    )
+
+
+def _list_lines(rows: tuple[IntegrationRow, ...], page: Page) -> list[str]:
+    columns: tuple[Column[IntegrationRow], ...] = (
+        Column(title="NAME", cell=lambda row: row.name),
+        Column(title="HOST", cell=lambda row: row.host),
+        Column(title="PRODUCT", cell=lambda row: row.product),
+        Column(title="LISTEN", cell=lambda row: row.listen or "–"),
+        Column(title="KEYS", cell=lambda row: ", ".join(key.label for key in row.keys) or "–", shrinks=True),
+        Column(title="EXPIRES", cell=lambda row: row.expires or "–"),
+        Column(title="LIBRARY", cell=lambda row: row.library, wide=True),
+        Column(title="KEYS IN", cell=lambda row: row.cluster_id or row.token or "", wide=True),
+        Column(title="CRYPTO USER", cell=lambda row: row.crypto_user or "–", wide=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _show_lines(row: IntegrationRow, _: Page) -> Iterator[str]:
+    facts: dict[str, Iterable[str | None]] = {
+        "library": [f"{row.library}, {row.module}"],
+        "keys in": [row.cluster_id or row.token],
+        "crypto user": [row.crypto_user],
+        "keys": [f"{key.label} ({key.algorithm})" for key in row.keys],
+        "expires": [row.expires],
+        "listen": [row.listen],
+        "server names": row.server_names,
+        "upstream": [row.upstream],
+        "service": [row.unit],
+        "runs as": [row.user],
+        "files": sorted(row.files),
+    }
+    yield f"{row.name} on {row.host}: {row.product}"
+    for title, values in facts.items():
+        yield from (f"  {'' if place else title:<14}{value}" for place, value in enumerate(filter(None, values)))
+
+
+LIST: View[tuple[IntegrationRow, ...]] = View(
+    schema="integration.list@1",
+    document=tuple[IntegrationRow, ...],
+    lines=_list_lines,
+    names=lambda rows: [row.name for row in rows],
+    items=lambda rows: rows,
+    nothing="no integrations; hsmctl help integrations shows how to make one",
+)
+SHOW: View[IntegrationRow] = View(
+    schema="integration.show@1", document=IntegrationRow, lines=_show_lines, names=lambda row: [row.name]
+)

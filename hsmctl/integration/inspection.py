@@ -1,0 +1,197 @@
+"""Checks one integration. hsmctl itself uses no key: the server signs the handshakes, as for any other client."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cached_property, partial
+
+from hsmctl.base.errors import Conflict, Denied, HsmctlError
+from hsmctl.base.secret import Secret
+from hsmctl.integration.context import IntegrationContext
+from hsmctl.integration.host_runners import handshake_findings
+from hsmctl.integration.io.certificates import read_certificates
+from hsmctl.integration.ports import ServiceHost
+from hsmctl.integration.rules import host_checks, key_checks, oracle
+from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_fields
+from hsmctl.integration.rules.file_parts import FilePart, OwnFile
+from hsmctl.integration.rules.files import parts_of, paths_of
+from hsmctl.integration.rules.finding import IntegrationFinding, IntegrationLevel, bad, ok, unknown, unread, warn, worst
+from hsmctl.integration.rules.host import HostFile, ServiceState
+from hsmctl.integration.rules.host_commands import configuration_tests
+from hsmctl.integration.rules.integration import CERTIFIED, SERVERS, Integration, Product, ServiceKey
+from hsmctl.integration.service_keys import ServiceKeys
+from hsmctl.integration.surroundings import Surroundings
+from hsmctl.token.ports import Login
+from hsmctl.token.rules.key import Identity, ObjectClass, text
+from hsmctl.token.rules.replica import Replica
+
+_KEY_FOLDERS = ("/etc/ssl", "/etc/pki", "/etc/hsmctl")
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceLogin:
+    """How to read the keys of an integration."""
+
+    replicas: tuple[Replica, ...]
+    login: Login | None
+    """None if only the host has the password."""
+
+
+@dataclass(frozen=True)
+class IntegrationInspection:
+    """The check of one integration on its connected host."""
+
+    services: IntegrationContext
+    host: ServiceHost
+    one: Integration
+    access: ServiceLogin | HsmctlError
+
+    def findings(self) -> Iterator[IntegrationFinding]:
+        """Causes first, then what follows from them."""
+        one, around = self.one, Surroundings(self.services, self.host, self.one)
+        login, files = list(self._login()), host_checks.file_findings(one, self._parts, self._files)
+        yield from (*login, *files, *host_checks.rights_findings(one, self._parts, self._files))
+        yield from _or_unread("access", lambda: self._access(around.needed_files()))
+        yield from around.findings()
+        if one.product is Product.ORACLE:
+            yield self._library_copy()
+        if not isinstance(self._hsm, HsmctlError):
+            hsm = self._hsm
+            yield from _or_unread(
+                "key", lambda: (self._master_keys if one.product is Product.ORACLE else self._keys)(hsm)
+            )
+        yield from self._tests(safe=worst((*login, *files)) is IntegrationLevel.OK)
+        if one.unit:
+            yield host_checks.service_finding(one, self.service)
+        if one.product in SERVERS:
+            yield from handshake_findings(self.host, one)
+
+    @cached_property
+    def service(self) -> ServiceState:
+        """The state of its service."""
+        return self.host.service(self.one)
+
+    @cached_property
+    def _files(self) -> Mapping[str, HostFile]:
+        return self.host.files.read([*paths_of(self.one), self.one.path(), self.one.lab_folder])
+
+    @cached_property
+    def _stored_pin(self) -> Secret:
+        return Secret(self._files.get(self.one.path("pin"), HostFile()).content)
+
+    @cached_property
+    def _parts(self) -> Sequence[FilePart]:
+        """The files for the PIN that the host has; `_login` says whether that is the right one."""
+        return parts_of(self.one, self._stored_pin.reveal().rstrip("\r\n"))
+
+    @cached_property
+    def _hsm(self) -> ServiceKeys | HsmctlError:
+        """The keys, after a login. The PIN of the host is tried only for a user whose password hsmctl does not have."""
+        if isinstance(self.access, HsmctlError):
+            return self.access
+        user, _, password = self._stored_pin.reveal().rstrip("\r\n").partition(":")
+        if self.access.login is None and (user != self.one.crypto_user or not password):
+            return Denied(self.one.path("pin"), f"it does not have the form {self.one.crypto_user}:PASSWORD")
+        hsm = ServiceKeys(self.services, self.access.replicas, self.access.login or Login(user, Secret(password)))
+        try:
+            _ = hsm.readings
+        except HsmctlError as error:
+            return error
+        return hsm
+
+    def _login(self) -> Iterator[IntegrationFinding]:
+        one, hsm, fix = self.one, self._hsm, self.one.command("apply")
+        if isinstance(hsm, HsmctlError):
+            if isinstance(hsm, Denied) and isinstance(self.access, ServiceLogin) and self.access.login is None:
+                yield bad("PIN", f"no login with the PIN on the host: {hsm}", fix)
+            yield unread("key", hsm)
+        elif one.product is Product.ORACLE:
+            return
+        elif self._stored_pin == Secret(hsm.pin):
+            yield ok("PIN", "the HSM accepts the PIN that is on the host")
+        else:
+            yield bad("PIN", f"{one.path('pin')} is not the PIN that the HSM accepts; a restart can lock the user", fix)
+
+    def _access(self, needed: Sequence[str]) -> Iterator[IntegrationFinding]:
+        one = self.one
+        own = [part for part in self._parts if isinstance(part, OwnFile) and part.path in self._files]
+        paths = [part.path for part in own if part.owner == one.user or (not part.secret and one.path() in part.path)]
+        yield host_checks.access_finding(one, self.host.closed_to(one.user, [*needed, *paths], one.lab_folder))
+
+    def _keys(self, hsm: ServiceKeys) -> Iterator[IntegrationFinding]:
+        one = self.one
+        yield from hsm.presence([key.identity for key in one.keys])
+        private = [key for key in one.keys if key.identity in hsm.listed and key.object_class == ObjectClass.PRIVATE]
+        public = {key.label: hsm.public_key(key) for key in private}
+        for key in private if one.product in CERTIFIED else ():
+            yield key_checks.signing_finding(hsm.listed[key.identity])
+            yield from _or_unread("certificate", partial(self._certificate, key, public[key.label]))
+        if public:
+            folders = [folder for folder in (*_KEY_FOLDERS, one.home) if folder]
+            yield from key_checks.key_file_findings(public, self.host.key_files(folders), folders)
+
+    def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[IntegrationFinding]:
+        path = self.one.path(f"{key.kind}.crt")
+        installed = read_certificates(self._files.get(path, HostFile()).content, path)[0]
+        yield key_checks.certificate_finding(self.one, key, installed, public_key, self.services.clock.now())
+
+    def _tests(self, *, safe: bool) -> Iterator[IntegrationFinding]:
+        """Whether the service would start again. The tests log in, so they run only with a PIN that was accepted."""
+        tests, what = list(configuration_tests(self.one)), "next start"
+        if tests and not safe:
+            yield unknown(what, "not tested, because the test could log in with a wrong PIN")
+        elif tests:
+            try:
+                for test in tests:
+                    self.host.run(test)
+                yield ok(what, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
+            except Conflict as error:
+                yield bad(what, str(error), "correct that before the service is restarted")
+
+    def _library_copy(self) -> IntegrationFinding:
+        one, copy = self.one, oracle.library_copy(self.one)
+        installed = self.host.files.read([one.module]).get(one.module)
+        if installed and installed.content == self._files.get(copy, HostFile()).content:
+            return ok("library copy", f"{copy} is the installed library")
+        return bad("library copy", f"{copy} differs from {one.module}", f"{one.command('apply')}; restart the database")
+
+    def _master_keys(self, hsm: ServiceKeys) -> Iterator[IntegrationFinding]:
+        one = self.one
+        keys = sorted(
+            name
+            for name in hsm.listed
+            if name.object_class is ObjectClass.SECRET and name.label.startswith(oracle.MASTER_KEY)
+        )
+        seen = self._first_seen(keys)
+        for label in sorted(seen.keys() - {text(key.label) for key in keys}):
+            says = f"{label}, which was seen on {seen[label]:%Y-%m-%d}, is no longer listed"
+            yield bad("master key", says, "do not stop the database; keep every backup of the cluster from before")
+        if not seen:
+            says = f"the crypto user has no key whose label begins with {text(oracle.MASTER_KEY)}"
+            yield bad("master key", says, oracle.next_statements(one.crypto_user)[0])
+        yield from hsm.presence(keys)
+        if keys and one.cluster_id:
+            yield oracle.backup_finding(max(seen.values()), self.services.cluster.plane.backups(one.cluster_id))
+        elif keys:
+            yield warn("backup", f"hsmctl cannot see backups of {one.token}", "check them with the tools of its vendor")
+
+    def _first_seen(self, keys: Sequence[Identity]) -> Mapping[str, datetime]:
+        """When each master key of the database was first listed, by label; new ones are noted in the journal."""
+        journal, fields = self.services.journal, journal_fields(self.one)
+        same = {"kind": MASTER_KEY_SEEN, **{name: fields[name] for name in ("integration", "cluster_id", "user")}}
+        noted = (record for record in journal.records() if all(record.get(name) == same[name] for name in same))
+        seen = {str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in noted}
+        for label in {text(key.label) for key in keys} - seen.keys():
+            journal.append(MASTER_KEY_SEEN, {**fields, "label": label})
+            seen[label] = self.services.clock.now()
+        return seen
+
+
+def _or_unread(what: str, findings: Callable[[], Iterable[IntegrationFinding]]) -> Iterator[IntegrationFinding]:
+    """The findings, up to an error, which becomes the last one."""
+    try:
+        yield from findings()
+    except HsmctlError as error:
+        yield unread(what, error)

@@ -1,0 +1,1 @@
+"""Shell scripts on client hosts, and X.509 certificates."""

@@ -1,0 +1,191 @@
+"""The interfaces `ServiceHost` and `ServiceHosts`, with the shell of a Linux host."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from shlex import join, quote
+
+from hsmctl.base.errors import Denied
+from hsmctl.host.io.context_clients import ContextClients
+from hsmctl.host.rules.client_check import CLI
+from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
+from hsmctl.integration.io.shell_files import ShellFiles
+from hsmctl.integration.rules.host import HostSoftware, ServiceProcess, ServiceState, layout_of
+from hsmctl.integration.rules.host_commands import HostCommand
+from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration
+from hsmctl.integration.rules.web_servers import plain_name
+
+_SOFTWARE = r"""set +e; exec 2>/dev/null
+folder() { openssl version "$1" | cut -d'"' -f2; }
+[ -d /run/systemd/system ] && echo systemd yes
+echo "openssl $(openssl version | cut -d' ' -f2)"
+file=$(folder -d)/openssl.cnf
+[ -f "$file" ] && echo "openssl_file $file"
+sed -n '/^\s*\[/q; s/^\s*openssl_conf\s*=\s*\(\w*\).*/openssl_section \1/p' "$file"
+haproxy -v | sed -n '1s/.*version \(\S*\).*/haproxy \1/p'
+java=$(readlink -f "$(command -v keytool)")
+sed -n 's/^security\.provider\.\([0-9]*\) *=.*/provider \1/p' "${java%/bin/keytool}/conf/security/java.security"
+for path in "$sdk"/lib/*.so "$sdk"/java/cloudhsm-*.jar "$(folder -e)/pkcs11.so" "$(folder -m)/pkcs11.so" \
+    /usr/local/lib/softhsm/libsofthsm2.so /usr/lib*/pkcs11/libsofthsm2.so /usr/lib*/softhsm/libsofthsm2.so; do
+  [ -f "$path" ] && echo "file $path"
+done
+[ "$(getenforce)" = Enforcing ] && getsebool -a | sed -n 's/^\(\w*connect\w*\) --> off/selinux_off \1/p'
+true"""
+_SERVICE = r"""set +e; exec 2>/dev/null
+if [ -d /run/systemd/system ]; then
+  [ "$(systemctl show --value -p LoadState "$unit")" = loaded ] && echo known yes
+  [ "$(systemctl is-enabled "$unit")" = enabled ] && echo enabled yes
+  main=$(systemctl show --value -p MainPID "$unit")
+else
+  [ -n "$pid_file" ] && [ -x "/etc/init.d/$unit" ] && echo known yes
+  main=$(head -n 1 "$pid_file")
+fi
+[ -e "$module" ] && module=$(readlink -f "$module")
+[ "${main:-0}" -gt 0 ] && for status in $(grep -lE "^P?Pid:\s$main$" /proc/[0-9]*/status); do
+  grep -q '^State:\sZ' "$status" && continue
+  grep -qF "$module" "${status%status}maps"
+  echo "process $? $(sed -n 's/^Threads:\s//p' "$status")"
+done
+[ -n "$home" ] && { grep -RIh --exclude-dir='*-available' --include='*.conf' --include='*.cfg' '' "$home"
+  tr '\n' ' ' < "$home/server.xml" | sed 's/-->/\n/g' | sed 's/<!--.*//'; } |
+  sed "s/#.*//; s/\bauto;/$(nproc)/" |
+  grep -oiE '\b(worker_processes|ServerLimit|MaxRequestWorkers|ThreadsPerChild|nbthread|maxThreads)(\s+|=")[0-9]+' |
+  sed 's/^/limit /'
+true"""
+_CLOSED = """for path; do [ -r "$path" ] || echo "closed $path"; done
+[ -z "$0" ] || find "$0" ! \\( -readable -writable \\) -printf 'closed %p\\n' -prune 2>/dev/null || echo "closed $0"
+"""
+_HANDSHAKES = """shake() {
+  said=$(timeout 10 openssl s_client -connect "$to" -servername "$name" "$@" 2>&1) && echo "$said"
+}
+shake || {
+  echo "$said" | sed -n 's/.*:error:[^:]*:[^:]*:[^:]*:\\([^:]*\\).*/\\1/p' | grep -m1 . || echo no answer; exit 1
+} >&2
+for cipher; do shake -tls1_2 -cipher "$cipher" || true; done"""
+_KEY_FILES = """set +e; exec 2>/dev/null
+find -L "$@" -type f -size -256k -exec grep -lE -e '-BEGIN (RSA |EC )?PRIVATE KEY-' {} + | while IFS= read -r path; do
+  public=$(openssl pkey -in "$path" -passin pass: -check -pubout) || continue
+  case $public in "Key is valid"*) echo "key $(echo "$public" | sed 1d | base64 -w0) $path" ;; esac
+done
+true"""
+"""A reference PEM file has the public key too, but fails the check of its private part."""
+_EVERY_ADDRESS = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "[::]": "[::1]"}  # noqa: S104 - nothing listens here
+
+
+@dataclass(frozen=True, slots=True)
+class ShellHost:
+    """One connected host."""
+
+    shell: HostShell
+    sdk: str
+    """The folder of the CloudHSM client."""
+
+    @property
+    def files(self) -> ShellFiles:
+        """Its files."""
+        return ShellFiles(self.shell)
+
+    def check_root(self) -> None:
+        """Raise Denied unless commands run as root."""
+        if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
+            hint = "set sudo = true for this client in the context; run a lab as root"
+            raise Denied(f"not root on {self.shell.host.name}", "the files of services belong to root", hint)
+
+    def software(self) -> HostSoftware:
+        """What is installed."""
+        said = self._ask("looking for software", _SOFTWARE, sdk=self.sdk)
+        return HostSoftware(
+            systemd="systemd" in said,
+            sdk=self.sdk,
+            openssl="".join(said["openssl"]),
+            openssl_file="".join(said["openssl_file"]),
+            openssl_section="".join(said["openssl_section"][-1:]),
+            haproxy="".join(said["haproxy"]),
+            java_providers=len(set(said["provider"])),
+            files=tuple(said["file"]),
+            selinux_off=tuple(said["selinux_off"]),
+        )
+
+    def service(self, integration: Integration) -> ServiceState:
+        """The service of an integration."""
+        if not integration.unit:
+            return ServiceState()
+        said = self._ask(
+            "looking for the service",
+            _SERVICE,
+            unit=integration.unit,
+            pid_file=layout_of(integration).pid_file,
+            module="cloudhsm" if integration.library is HsmLibrary.CLOUDHSM_JCE else integration.module,
+            home=integration.home if integration.product in SERVERS else "",
+        )
+        running = re.findall(r"([012]) ([0-9]+)", "\n".join(said["process"]))
+        limits = re.findall(r"([a-z_]+)\W+([0-9]{1,9})", " ".join(said["limit"]).lower())
+        return ServiceState(
+            known="known" in said,
+            enabled="enabled" in said,
+            processes=tuple(
+                ServiceProcess(int(threads), {"0": True, "1": False}.get(grep)) for grep, threads in running
+            ),
+            limits=dict(sorted((name, int(value)) for name, value in limits)),
+        )
+
+    def run(self, command: HostCommand) -> None:
+        """Run a command. Its output goes to a file, because a daemon that it starts could keep a pipe open."""
+        self.shell.run(
+            command.says,
+            'said=$(mktemp); exec 3>"$said" 4<"$said"; rm "$said"',
+            f"timeout -v -k 5 {COMMAND_SECONDS} {join(_as(command.user, *command.words))} >&3 2>&3 3>&- 4<&- ||",
+            "{ head -c 65536 <&4 >&2; exit 1; }",
+        )
+
+    def closed_to(self, user: str, files: Sequence[str], folder: str = "") -> Sequence[str]:
+        """What a user cannot open, tried as that user."""
+        return self._ask(f"running as {user}", join(_as(user, "sh", "-c", _CLOSED, folder, *files)))["closed"]
+
+    def handshakes(self, integration: Integration) -> str:
+        """Connect as a usual client, and with two keys also as clients that accept only one type each."""
+        to = f"{_EVERY_ADDRESS.get(integration.address, integration.address)}:{integration.port}"
+        ciphers = "ECDHE+aRSA ECDHE+aECDSA" if integration.keys[1:] else ""
+        values = f"to={quote(to)}; name={quote(plain_name(integration))}; set -- {ciphers}"
+        return self.shell.run(f"the TLS handshake with {to}", values, _HANDSHAKES)
+
+    def key_files(self, folders: Sequence[str]) -> Mapping[str, str]:
+        """The public keys of private key files."""
+        script = f"openssl version >/dev/null; set -- {join(folders)}\n{_KEY_FILES}"
+        found = (line.partition(" ") for line in self._ask("looking for key files", script)["key"])
+        return {path: base64.b64decode(public).decode() for public, _, path in found}
+
+    def _ask(self, what: str, script: str, **values: str) -> Mapping[str, list[str]]:
+        """The lines that a script prints, by their first word; `values` are its variables."""
+        said = defaultdict(list)
+        output = self.shell.run(what, *(f"{name}={quote(value)}" for name, value in values.items()), script)
+        for word, _, rest in (line.partition(" ") for line in output.splitlines()):
+            said[word].append(rest)
+        return said
+
+
+@dataclass(frozen=True, slots=True)
+class ShellHosts:
+    """The client hosts of a context."""
+
+    clients: ContextClients
+
+    def names(self) -> tuple[str, ...]:
+        """Their names."""
+        return self.clients.names()
+
+    @contextmanager
+    def open(self, name: str) -> Iterator[ShellHost]:
+        """Connect to one."""
+        with self.clients.connected(name) as (host, _, entry):
+            yield ShellHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
+
+
+def _as(user: str, *words: str) -> tuple[str, ...]:
+    return words if user == "root" else ("runuser", "-u", user, "--", *words)

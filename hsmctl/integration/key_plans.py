@@ -1,0 +1,167 @@
+"""Chooses the keys of an integration, and plans what they lack: the key itself, or a certificate."""
+
+from __future__ import annotations
+
+import secrets
+import ssl
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.change.rules.plan import Action, Precondition, Step
+from hsmctl.integration.io.certificates import chain_for, read_certificates
+from hsmctl.integration.rules.finding import required
+from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
+from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
+from hsmctl.integration.rules.libraries import check_algorithm
+from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
+from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas
+from hsmctl.key.io.certificate_fields import alternative_names, parse_subject
+from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_name import KeyName, choose
+
+
+@dataclass(frozen=True, slots=True)
+class KeyPlanner:
+    """Plans the keys for one set of options."""
+
+    hsm: ServiceKeys
+    options: IntegrationOptions
+
+    def with_keys(self, integration: Integration) -> Integration:
+        """The integration with its keys; a key whose certificate is still to be made has none.
+
+        Raises:
+            UsageError: the options name no keys that go together.
+            Conflict: a key is missing or cannot be used, or a certificate is another key's.
+        """
+        named = [self._named(integration, name) for name in self.options.keys]
+        keys = [*named, *(self._generated(integration, kind) for kind in self.options.generate)]
+        keys = keys or [self._kept(key) for key in integration.keys]
+        for key in keys:
+            check_form("key label", key.label)
+            check_algorithm(integration.library, key.label, key.algorithm)
+        if integration.product in CERTIFIED:
+            _check_together(integration, keys)
+            keys = [replace(key, certificate=self._certificate(integration, key)) for key in keys]
+        return replace(integration, keys=tuple(keys))
+
+    def preconditions(self, integration: Integration) -> Iterator[Precondition]:
+        """What must hold for the keys that exist."""
+        now = self.hsm.services.clock.now()
+        for key in (each for each in integration.keys if each.identity in self.hsm.listed):
+            if integration.product in CERTIFIED:
+                yield required(f"{key.label} can sign", [signing_finding(self.hsm.listed[key.identity])])
+            if key.certificate:
+                own = read_certificates(key.certificate, f"the record of {integration}")[0]
+                found = certificate_finding(integration, key, own, self.hsm.public_key(key), now)
+                yield required(f"{key.label} has a valid certificate", [found])
+
+    def steps(self, integration: Integration) -> Iterator[Step]:
+        """The steps for each key."""
+        for key in integration.keys:
+            if key.identity not in self.hsm.listed:
+                says = f"create the {key.algorithm} key {key.label} in {integration.cluster_id or integration.token}"
+                yield Step(action=Action.MAKE_KEY, says=says, inputs={"key": key.label})
+            if integration.product in CERTIFIED and not key.certificate:
+                yield self._certify(integration, key)
+            if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
+                says = f"store the certificate of {key.label} on the token, instead of one with the same label and id"
+                yield Step(action=Action.STORE_CERTIFICATE, says=says, inputs={"key": key.label})
+
+    def _named(self, integration: Integration, name: str) -> ServiceKey:
+        classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
+        listed = list(self.hsm.listed.values())
+        return _service_key(choose(KeyName.parse(name), listed, classes, self.hsm.replicas[0].name))
+
+    def _kept(self, key: ServiceKey) -> ServiceKey:
+        if key.identity not in self.hsm.listed:
+            why = "it was deleted or renamed, or belongs to another crypto user"
+            raise Conflict(f"the key {key.label} is missing", why, "--key KEY, or --generate TYPE")
+        return key
+
+    def _generated(self, integration: Integration, kind: str) -> ServiceKey:
+        """A new key; or the one that an earlier run created, so that the same command can be repeated."""
+        label = f"{integration.name}-{kind}"
+        if all(identity.label != label.encode() for identity in self.hsm.listed):
+            return ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
+        key = self._named(integration, label)
+        if key.algorithm != KEY_TYPES[kind]:
+            raise Conflict(f"label {label} is taken", f"that key is {key.algorithm}", "name a key with --key")
+        return key
+
+    def _certificate(self, integration: Integration, key: ServiceKey) -> str:
+        source = self.options.certificates
+        installed = next((each.certificate for each in integration.keys if each.identity == key.identity), "")
+        if source.files:
+            return self._from_files(key)
+        if not source.chosen and not installed:
+            hint = "--ca-key KEY, --cert FILE, --csr-out FOLDER or --self-signed"
+            raise UsageError(f"{key.label} has no certificate", "no option says where it comes from", hint)
+        return "" if source.chosen else installed
+
+    def _from_files(self, key: ServiceKey) -> str:
+        files = self.options.certificates.files
+        given = [each for name, data in files.items() for each in read_certificates(self._pem(name, data), name)]
+        if key.identity in self.hsm.listed and (chain := chain_for(self.hsm.public_key(key), given)):
+            return chain
+        why = f"every certificate in {', '.join(files)} belongs to another key"
+        raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
+
+    def _pem(self, name: str, data: bytes) -> str:
+        """Only the certificates of a file, which may hold a private key too."""
+        try:
+            found = self.hsm.services.keys.formats.certificates(data)
+        except UsageError as error:
+            raise UsageError(f"{name}: {error.what}", error.why, error.hint) from error
+        return "".join(ssl.DER_cert_to_PEM_cert(bytes(each.template["value"])) for each in found)
+
+    def _certify(self, integration: Integration, key: ServiceKey) -> Step:
+        source = self.options.certificates
+        subject = source.subject or f"CN={next(iter(integration.server_names), integration.name)}"
+        parse_subject(subject)
+        if integration.server_names:
+            alternative_names(integration.server_names)
+        inputs = {"key": key.label, "subject": subject, "days": str(source.days)}
+        if source.csr_folder:
+            path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
+            says = f"write a certificate signing request for {subject} and {key.label} to {path}"
+            return Step(action=Action.REQUEST_CERTIFICATE, says=says, inputs={**inputs, "path": path})
+        signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"
+        says = f"issue a certificate for {subject} and {key.label}, for {source.days} days, {signer}"
+        return Step(action=Action.ISSUE_CERTIFICATE, says=says, inputs=inputs | self._authority(integration))
+
+    def _authority(self, integration: Integration) -> dict[str, str]:
+        """The inputs that name the CA, which is looked up now, before any key is created."""
+        source, services = self.options.certificates, self.hsm.services
+        if not source.ca_key:
+            return {}
+        if not integration.server_names:
+            raise UsageError(
+                "--ca-key", "it issues certificates for servers", "--server-name NAME, or --csr-out FOLDER"
+            )
+        replicas = find_replicas(services, "", source.ca_token) if source.ca_token else self.hsm.replicas
+        certificates, name = services.keys.certificates, KeyName.parse(source.ca_key)
+        if source.ca_certificate:
+            pem = self._pem("--ca-cert", source.ca_certificate)
+            certificates.of_key(replicas, name, certificates.formats.certificates(pem.encode()), seconds=SECONDS)
+        else:
+            pem = certificates.certificate_of_key(replicas, name, seconds=SECONDS)
+        return {"ca_key": source.ca_key, "ca_token": source.ca_token, "ca_certificate": pem}
+
+
+def _service_key(key: Key) -> ServiceKey:
+    object_class, key_id, label = key.identity
+    return ServiceKey(label=text(label), key_id=key_id.hex(), algorithm=key.algorithm, object_class=object_class)
+
+
+def _check_together(integration: Integration, keys: Sequence[ServiceKey]) -> None:
+    if not keys:
+        raise UsageError(f"{integration.name} has no key", "no option names one", "--generate rsa, or --key KEY")
+    if min(len({key.kind for key in keys}), len({key.label for key in keys})) < len(keys):
+        why = "an integration has at most one RSA key and one EC key, with different labels"
+        raise UsageError(" and ".join(key.label for key in keys), why, "leave one out")
+    for key in keys:
+        if integration.library is HsmLibrary.SUNPKCS11 and not key.key_id:
+            why = "it has no id, by which SunPKCS11 finds its certificate"
+            raise Conflict(f"cannot use the key {key.label}", why, "--generate rsa")

@@ -1,0 +1,239 @@
+"""Plans that make, change and remove an integration."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.integration.context import IntegrationContext
+from hsmctl.integration.host_fit import with_library, with_product
+from hsmctl.integration.key_plans import KeyPlanner
+from hsmctl.integration.ports import ServiceHost
+from hsmctl.integration.records import IntegrationRecords, records_on
+from hsmctl.integration.rules import oracle
+from hsmctl.integration.rules.file_differences import differences
+from hsmctl.integration.rules.file_parts import file_changes
+from hsmctl.integration.rules.files import parts_of
+from hsmctl.integration.rules.finding import IntegrationLevel, required
+from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
+from hsmctl.integration.rules.host_checks import access_finding, limit_findings
+from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration, Product
+from hsmctl.integration.rules.libraries import choose_library
+from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
+from hsmctl.integration.rules.steps import IntegrationChange, host_steps
+from hsmctl.integration.rules.web_servers import CHROOT
+from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, open_keys
+from hsmctl.integration.surroundings import Surroundings
+
+_LIBP11_PIN = 32
+"""The engine cuts a longer PIN, so every login would count as a wrong one."""
+_REQUIREMENTS = {
+    "cluster": "the cluster can be read",
+    "client": "the CloudHSM client is configured",
+    "access": "the service's user can load the library",
+    "workers": "the cluster accepts a connection from every worker",
+    "sessions": "every thread can have a session",
+    "Oracle": "AWS supports this release of Oracle",
+    "library": "Oracle finds only one library",
+    "wallet": "the database has no other key store",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedIntegration:
+    """A plan with the changes of its files."""
+
+    plan: Plan
+    differences: Mapping[str, str] = field(default_factory=dict)
+    """The lines that change, by path, without secrets."""
+
+
+@dataclass(frozen=True, slots=True)
+class IntegrationPlans:
+    """Makes plans; nothing is changed."""
+
+    services: IntegrationContext
+    records: IntegrationRecords
+
+    def apply(self, options: IntegrationOptions) -> PlannedIntegration:
+        """Plan to make an integration, or to bring one to its record and these options.
+
+        Raises:
+            UsageError: an option is missing or not valid.
+            Conflict: the host or a key does not allow it.
+            Denied: hsmctl is not root on the host, or the PIN was refused.
+        """
+        check_options(options)
+        name = self.records.host_named(options.host)
+        with self.records.hosts.open(name) as host:
+            host.check_root()
+            present = records_on(host, name)
+            before = next((each for each in present if each.name == options.name), None)
+            integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
+            _check_alone(integration, present)
+            keys = KeyPlanner(open_keys(self.services, integration, options.password_file), options)
+            integration = keys.with_keys(_logged_in(integration, keys.hsm))
+            change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
+            return self._requests(change, keys) if options.certificates.csr_folder else self._set_up(change, keys, host)
+
+    def remove(self, name: str, host_name: str) -> Plan:
+        """Plan to take back everything that hsmctl wrote on the host. The HSM is not asked."""
+        one = self.records.find(name, host_name)
+        with self.records.hosts.open(one.host) as host:
+            host.check_root()
+            service = host.service(one)
+            change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
+            files = file_changes(name, parts_of(one), (), host.files.read(change.paths))
+        return self._plan(f"remove {one}", change, host_steps(change, files, service), (), _removal_warnings(one))
+
+    def _fitted(
+        self, one: Integration, options: IntegrationOptions, before: Integration | None, host: ServiceHost
+    ) -> Integration:
+        """The integration with its token, and with what the host has."""
+        moved = bool(before is None or options.cluster or options.token)
+        one, software = with_product(self._placed(one, options) if moved else one, host), host.software()
+        hsm_type = self.services.cluster.show(one.cluster_id).hsm_type if one.on_cloudhsm else ""
+        kept = before.library if before and before.on_cloudhsm == one.on_cloudhsm else None
+        return with_library(one, choose_library(one, options.library or kept, software, hsm_type), software)
+
+    def _placed(self, one: Integration, options: IntegrationOptions) -> Integration:
+        replica = find_replicas(self.services, options.cluster, options.token)[0]
+        entry = self.services.login_entry(replica)
+        token = entry.name if isinstance(entry, TokenEntry) else ""
+        if (replica.realm or token) == (one.cluster_id or one.token):
+            return one
+        user, module = options.crypto_user or entry.user, options.module
+        one = replace(one, cluster_id=replica.realm, token=token, crypto_user=user, module=module, token_slot=None)
+        if not isinstance(entry, TokenEntry):
+            return replace(one, token_label=one.name, variables={"SOFTHSM2_CONF": f"{one.lab_folder}/softhsm2.conf"})
+        if replica.realm:
+            return replace(one, variables={})
+        return replace(one, module=module or entry.module, token_slot=entry.slot, variables=dict(entry.environment))
+
+    def _requests(self, change: IntegrationChange, keys: KeyPlanner) -> PlannedIntegration:
+        one = change.integration
+        later = f"{one.host} is not changed; when the CA has signed, give --cert FILE instead of --csr-out"
+        title = f"request certificates for {one}"
+        return PlannedIntegration(self._plan(title, change, keys.steps(one), keys.preconditions(one), [later]))
+
+    def _set_up(self, change: IntegrationChange, keys: KeyPlanner, host: ServiceHost) -> PlannedIntegration:
+        service, one = host.service(change.integration), change.integration
+        _check_service(one, service)
+        one = one if change.before else replace(one, started=not service.processes)
+        change = replace(change, integration=one, running=bool(service.processes))
+        present = host.files.read(change.paths)
+        files = file_changes(one.name, parts_of(change.before), parts_of(one, keys.hsm.pin), present)
+        around = Surroundings(self.services, host, one)
+        found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
+        found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
+        needed = [
+            required(_REQUIREMENTS[each.what], [each]) for each in found if each.level is not IntegrationLevel.WARN
+        ]
+        warnings = [f"{each.says} ({each.fix})" for each in found if each.level is IntegrationLevel.WARN]
+        plan = self._plan(
+            f"{'update' if change.before else 'set up'} {one}: {one.product} with {one.library}",
+            change,
+            (*keys.steps(one), *host_steps(change, files, service)),
+            (*needed, *keys.preconditions(one)),
+            (*warnings, *_warnings(change, present)),
+        )
+        return PlannedIntegration(plan, differences(files, parts_of(one), present))
+
+    def _plan(
+        self,
+        title: str,
+        change: IntegrationChange,
+        steps: Iterable[Step],
+        preconditions: Iterable[Precondition],
+        warnings: Iterable[str],
+    ) -> Plan:
+        context = self.services.context
+        return Plan(
+            title=title,
+            region=context.region or "",
+            account=context.account_id or "",
+            made_at=self.services.clock.now(),
+            cluster_id=None,
+            subject=f"integration-{change.integration.host}-{change.integration.name}",
+            noun="integration",
+            steps=tuple(map(change.carried_by, steps)),
+            preconditions=tuple(preconditions),
+            warnings=tuple(warnings),
+        )
+
+
+def _wanted(options: IntegrationOptions, before: Integration | None) -> Integration:
+    """The record with the values of the options."""
+    one = before or _new(options)
+    unit, home = options.unit.removesuffix(".service"), options.home.rstrip("/")
+    if before and any(
+        new and new != old for new, old in ((options.product, one.product), (unit, one.unit), (home, one.home))
+    ):
+        raise Conflict(f"{one} exists", "its product, service and folder cannot be changed", one.command("remove"))
+    check_options_fit(options, one.product)
+    kept = ("crypto_user", "listen", "server_names", "upstream", "user", "module")
+    one = replace(one, **{name: getattr(options, name) for name in kept if getattr(options, name)})
+    if one.product in SERVERS and not one.server_names:
+        raise UsageError(f"{one.name} has no server name", "its site and certificate need one", "--server-name NAME")
+    return replace(one, unit=one.unit or unit, home=one.home or home)
+
+
+def _new(options: IntegrationOptions) -> Integration:
+    if options.product is None:
+        why = f"{options.host} does not have it, and a new one needs a product"
+        raise UsageError(f"no integration {options.name}", why, f"--product {'|'.join(Product)}")
+    listen = "443" if options.product in SERVERS else ""
+    return Integration(name=options.name, host=options.host, product=options.product, listen=listen)
+
+
+def _logged_in(one: Integration, hsm: ServiceKeys) -> Integration:
+    """Log in once, because every worker would try a wrong PIN and so lock the user, and add the token's names."""
+    if one.library is HsmLibrary.PKCS11_ENGINE and len(hsm.pin.encode()) > _LIBP11_PIN:
+        why = f"{one.library} reads {_LIBP11_PIN} bytes, including the user's name"
+        raise Conflict("the PIN is too long", why, "install pkcs11-provider, or use a shorter password")
+    facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
+    if not one.token:
+        return one
+    slot = facts.slot_id if one.library is HsmLibrary.SUNPKCS11 else one.token_slot
+    return replace(one, token_label=facts.label, token_slot=slot)
+
+
+def _check_alone(one: Integration, present: Sequence[Integration]) -> None:
+    for other in (each for each in present if each.name != one.name):
+        if (one.unit and one.unit == other.unit) or one.product is other.product is Product.ORACLE:
+            what = f"{one.unit or one.product} on {one.host} already has the integration {other.name}"
+            raise Conflict(what, "a service has one library and one PIN", other.command("show"))
+        if one.port and one.port == other.port and len({one.address, other.address} - {""}) < 2:
+            raise Conflict(f"port {one.port} is taken", f"{other} listens on it", "--listen PORT")
+
+
+def _check_service(one: Integration, service: ServiceState) -> None:
+    if one.unit and not service.known:
+        why = "systemd has no such unit" if one.systemd else "systemd is not running, and hsmctl knows no init script"
+        raise Conflict(f"no service {one.unit} on {one.host}", why, "name its systemd unit with --unit")
+
+
+def _warnings(change: IntegrationChange, present: Mapping[str, HostFile]) -> Iterator[str]:
+    one = change.integration
+    if one.product is Product.ORACLE:
+        yield from (*oracle.next_statements(one.crypto_user), oracle.DATA_LOSS)
+    elif change.before is None or change.before.crypto_user != one.crypto_user:
+        user = one.crypto_user or one.token
+        hint = "; --crypto-user names a user for this service alone" if one.crypto_user else ""
+        yield f"the PIN of {user} is stored on {one.host}, and allows the use of all keys of {user}{hint}"
+    if one.product is Product.HAPROXY and re.search(f"^{CHROOT}", present[main_file(one)].content, re.MULTILINE):
+        yield "HAProxy's chroot is switched off, because its workers must open the files of the library"
+
+
+def _removal_warnings(one: Integration) -> Iterator[str]:
+    if one.product is Product.ORACLE:
+        yield "the database cannot open its key store afterwards, and so cannot read encrypted data"
+        yield f"the master keys stay on the HSM; {oracle.DATA_LOSS}"
+    if one.listen:
+        yield f"{', '.join(one.server_names)} is no longer served on {one.listen}"
+    if one.keys:
+        yield f"the keys stay on the HSM: {', '.join(key.label for key in one.keys)}"

@@ -1,0 +1,74 @@
+"""Finds the records of integrations on client hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.base.settings import ContextKind
+from hsmctl.integration.context import IntegrationContext
+from hsmctl.integration.ports import ServiceHost, ServiceHosts
+from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, parse_record
+
+
+@dataclass(frozen=True, slots=True)
+class IntegrationListing:
+    """The integrations of some hosts."""
+
+    integrations: tuple[Integration, ...]
+    unread: Mapping[str, HsmctlError]
+    """Why a host could not be read, by its name."""
+
+
+@dataclass(frozen=True, slots=True)
+class IntegrationRecords:
+    """The integrations on the client hosts of a context."""
+
+    services: IntegrationContext
+    hosts: ServiceHosts
+
+    def list(self, hosts: Sequence[str] = (), *, seconds: float = 30.0) -> IntegrationListing:
+        """The integrations on these hosts, or on all."""
+        names, clock = tuple(dict.fromkeys(hosts)) or self._names(), self.services.clock
+        outcomes = dict(each(names, self._read, clock=clock, deadline=clock.monotonic() + seconds))
+        ordered = [(name, outcomes[name]) for name in names]
+        return IntegrationListing(
+            tuple(one for _, outcome in ordered if not isinstance(outcome, Failed) for one in outcome.value),
+            {name: outcome.error for name, outcome in ordered if isinstance(outcome, Failed)},
+        )
+
+    def find(self, name: str, host: str) -> Integration:
+        """One integration; raises Conflict if the host has none of this name."""
+        found = {one.name: one for one in self._read(self.host_named(host))}
+        if name not in found:
+            why = f"{self.host_named(host)} has {', '.join(found) or 'none'}"
+            raise Conflict(f"no integration {name}", why, "hsmctl integration list")
+        return found[name]
+
+    def host_named(self, host: str) -> str:
+        """The named host, or the only one; raises UsageError if there are several."""
+        if not host and self._names()[1:]:
+            raise UsageError("which host?", f"the context has {', '.join(self._names())}", "--host NAME")
+        return host or self._names()[0]
+
+    def _names(self) -> tuple[str, ...]:
+        """The hosts; those of a lab are all the same machine."""
+        names = self.hosts.names()
+        if not names:
+            hint = 'add [[context.NAME.clients]] with host = "…", or with name = "local" for this machine'
+            raise Conflict("no client host", "integrations are on client hosts", hint)
+        return names[:1] if self.services.context.kind is ContextKind.LAB else names
+
+    def _read(self, name: str) -> tuple[Integration, ...]:
+        with self.hosts.open(name) as host:
+            return records_on(host, name)
+
+
+def records_on(host: ServiceHost, name: str) -> tuple[Integration, ...]:
+    """The integrations on a connected host, which has this name in the context; copies of their folders are ignored."""
+    files = host.files.read(host.files.find(FOLDER, f"*/{RECORD}"))
+    found = {path: parse_record(file.content, f"{path} on {name}") for path, file in files.items()}
+    return tuple(replace(one, host=name) for path, one in found.items() if one.path(RECORD) == path)

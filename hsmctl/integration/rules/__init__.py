@@ -1,0 +1,1 @@
+"""The files that an integration needs, and the checks of it; standard library only."""

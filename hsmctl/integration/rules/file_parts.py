@@ -1,0 +1,126 @@
+"""What an integration puts on a host: files of its own, and marked blocks in the files of others."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from hsmctl.base.errors import Conflict
+from hsmctl.integration.rules.host import HostFile
+
+TOP = r"\A"
+END = r"\Z"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnFile:
+    """A file that belongs to the integration."""
+
+    path: str
+    topic: str
+    """The name of its check."""
+    content: str = field(default="", repr=False)
+    mode: int = 0o644
+    owner: str = "root"
+    derived: bool = True
+    """Whether the record and the PIN give its content, so that it can be compared."""
+    copy_of: str = ""
+    """A file on the host that gives its content."""
+
+    @property
+    def secret(self) -> bool:
+        """Whether only its owner may read it."""
+        return not self.mode & 0o044
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MarkedBlock:
+    """Lines between two marks in a file of someone else."""
+
+    path: str
+    topic: str
+    content: str
+    before: str = END
+    """A pattern for the place of the block."""
+    disables: str = ""
+    """A pattern for lines of the file that become comments."""
+
+
+@dataclass(frozen=True, slots=True)
+class EditedFile:
+    """New content for a file of someone else, which keeps its owner and mode."""
+
+    content: str = field(repr=False)
+
+
+FilePart = OwnFile | MarkedBlock
+FileChanges = Mapping[str, OwnFile | EditedFile | None]
+"""What to write by path; None deletes the file."""
+
+
+def lines(*parts: str) -> str:
+    """The text of a file, without the parts that are empty."""
+    return "".join(f"{part}\n" for part in parts if part)
+
+
+def file_changes(
+    name: str, old: Sequence[FilePart], new: Sequence[FilePart], present: Mapping[str, HostFile]
+) -> FileChanges:
+    """What turns the files on the host from the old parts into the new ones.
+
+    Raises:
+        Conflict: a file has damaged marks, or no place for its block.
+    """
+    changes: dict[str, OwnFile | EditedFile | None] = {}
+    for part in (each for each in old if each.path in present):
+        rest = without_block(name, part.path, present[part.path].content) if isinstance(part, MarkedBlock) else ""
+        changes[part.path] = EditedFile(rest) if rest else None
+    for part in new:
+        text = present.get(part.path, HostFile()).content
+        changes[part.path] = part if isinstance(part, OwnFile) else EditedFile(with_block(name, part, text))
+    return {path: change for path, change in changes.items() if not _is_there(change, present.get(path))}
+
+
+def with_block(name: str, block: MarkedBlock, text: str) -> str:
+    """The text with the block; a block that is there keeps its place."""
+    if block.disables:
+        text = re.sub(f"^(?={block.disables})", _disabled(name), text, flags=re.MULTILINE)
+    place = _find(name, block.path, text) or re.search(block.before, text, re.MULTILINE)
+    if place is None:
+        raise Conflict(f"cannot edit {block.path}", "hsmctl finds no place for its lines", "check the file's syntax")
+    head, (begin, end) = text[: place.start()], _marks(name, block.path)
+    line_end = "\n" if head and not head.endswith("\n") else ""
+    return f"{head}{line_end}{begin}\n{block.content}{end}\n{text[place.end() :]}"
+
+
+def without_block(name: str, path: str, text: str) -> str:
+    """The text as it was without the block; changes of others stay."""
+    found = _find(name, path, text)
+    rest = text[: found.start()] + text[found.end() :] if found else text
+    return rest.replace(_disabled(name), "")
+
+
+def _is_there(change: OwnFile | EditedFile | None, file: HostFile | None) -> bool:
+    if isinstance(change, OwnFile):
+        return change.derived and file == HostFile(change.content, change.mode, change.owner)
+    return change is not None and file is not None and change.content == file.content
+
+
+def _find(name: str, path: str, text: str) -> re.Match[str] | None:
+    """The block with its marks; raises Conflict if it is not clear where it begins and ends."""
+    begin, end = _marks(name, path)
+    found = re.search(rf"^[ \t]*{re.escape(begin)}.*?{re.escape(end)}\r?\n?", text, re.DOTALL | re.MULTILINE)
+    if {text.count(begin), text.count(end)} != {1 if found else 0}:
+        hint = f"delete the lines from '{begin}' to '{end}' by hand"
+        raise Conflict(f"cannot edit {path}", "a mark of hsmctl is missing or repeated", hint)
+    return found
+
+
+def _marks(name: str, path: str) -> tuple[str, str]:
+    comment = "<!-- {} -->" if path.endswith(".xml") else "# {}"
+    return comment.format(f"hsmctl integration {name}: begin"), comment.format(f"hsmctl integration {name}: end")
+
+
+def _disabled(name: str) -> str:
+    return f"# hsmctl integration {name}: disabled: "

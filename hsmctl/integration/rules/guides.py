@@ -1,0 +1,138 @@
+"""Written steps for products that hsmctl does not configure (user guide, ksp-library; Vault's documentation)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+_WINDOWS = r"C:\Program Files\Amazon\CloudHSM"
+_PROVIDER = "CloudHSM Key Storage Provider"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GuideValues:
+    """What is filled in."""
+
+    addresses: tuple[str, ...] = ()
+    customer_ca: str = ""
+    crypto_user: str = ""
+    subject: str = ""
+    key: str = ""
+    token_label: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class GuideStep:
+    """One step, with the commands or the lines of a file that it needs."""
+
+    says: str
+    lines: tuple[str, ...] = ()
+
+
+def vault_labels(key: str) -> tuple[str, str]:
+    """The labels of the seal key and of its HMAC key."""
+    return key or "vault-seal", f"{key or 'vault-seal'}-hmac"
+
+
+def _windows(values: GuideValues, *, service: bool) -> Iterator[GuideStep]:
+    yield GuideStep("Install AWSCloudHSMKSP (Client SDK 5) on Windows Server 2016 or later.")
+    yield GuideStep(
+        f"Copy {values.customer_ca or 'the certificate of the customer CA'} to this file:",
+        (r"C:\ProgramData\Amazon\CloudHSM\customerCA.crt",),
+    )
+    yield GuideStep(
+        "Configure the HSMs, in a command prompt of an administrator:",
+        (rf'"{_WINDOWS}\bin\configure-ksp.exe" -a {" ".join(values.addresses)}',),
+    )
+    tool = rf'"{_WINDOWS}\tools\set_cloudhsm_credentials.exe" --username {values.crypto_user} --password PASSWORD'
+    if service:
+        yield GuideStep("Store the credentials for SYSTEM, as which the service runs:", (f"psexec.exe -s {tool}",))
+    else:
+        yield GuideStep("Store the credentials, as the Windows user who signs:", (tool,))
+
+
+def _certificate(subject: str, usage: str, purpose: str) -> Iterator[GuideStep]:
+    quoted = subject.replace('"', '""')
+    request = (
+        *("[Version]", 'Signature = "$Windows NT$"', "[NewRequest]", f'Subject = "{quoted}"'),
+        *("HashAlgorithm = SHA256", "KeyAlgorithm = RSA", "KeyLength = 3072", f'ProviderName = "{_PROVIDER}"'),
+        *(f"KeyUsage = {usage}", "MachineKeySet = True", "Exportable = False"),
+        *("[EnhancedKeyUsageExtension]", f"OID = {purpose}"),
+    )
+    yield GuideStep("Write request.inf:", request)
+    yield GuideStep("Create the key in the HSM, and its request:", ("certreq -new request.inf request.csr",))
+    yield GuideStep("Have your CA sign request.csr, and install the certificate:", ("certreq -accept signed.crt",))
+
+
+def _iis(values: GuideValues) -> Iterator[GuideStep]:
+    yield from _windows(values, service=True)
+    yield from _certificate(values.subject or "CN=www.example.com", "0xf0", "1.3.6.1.5.5.7.3.1")
+    yield GuideStep("Add an https binding with this certificate to the site. If that fails, restart the server.")
+
+
+def _adcs(values: GuideValues) -> Iterator[GuideStep]:
+    yield from _windows(values, service=True)
+    yield GuideStep("Add the role Active Directory Certificate Services, with the service Certification Authority.")
+    yield GuideStep("Configure it with a new private key and this cryptographic provider:", (f"RSA#{_PROVIDER}",))
+    yield GuideStep("Before it issues a certificate, see that every HSM has its key:", ("hsmctl sync check",))
+
+
+def _signtool(values: GuideValues) -> Iterator[GuideStep]:
+    yield from _windows(values, service=False)
+    yield from _certificate(values.subject or "CN=Example", '"CERT_DIGITAL_SIGNATURE_KEY_USAGE"', "1.3.6.1.5.5.7.3.3")
+    yield GuideStep(
+        "Sign and verify with the 64-bit SignTool; THUMBPRINT is that of the certificate:",
+        ("signtool.exe sign /v /fd sha256 /sha1 THUMBPRINT /sm FILE", "signtool.exe verify /v /pa FILE"),
+    )
+
+
+def _vault(values: GuideValues) -> Iterator[GuideStep]:
+    key, hmac = vault_labels(values.key)
+    seal = {
+        "lib": "/opt/cloudhsm/lib/libcloudhsm_pkcs11.so",
+        "token_label": values.token_label or "LABEL",
+        "key_label": key,
+        "hmac_key_label": hmac,
+        "mechanism": "0x1085",
+        "generate_key": "true",
+        "force_rw_session": "true",
+    }
+    yield GuideStep(
+        "On every node of Vault Enterprise with HSM support, install cloudhsm-pkcs11, and configure it:",
+        ("hsmctl client configure HOST", "hsmctl client install-ca HOST"),
+    )
+    yield GuideStep(
+        "Add the seal. CloudHSM refuses read-only sessions, and makes its own IV for AES-GCM, so it uses AES-CBC:",
+        ('seal "pkcs11" {', *(f'  {name} = "{value}"' for name, value in seal.items()), "}"),
+    )
+    yield GuideStep(
+        "Put the PIN into an EnvironmentFile of the service, with owner root and mode 0600:",
+        (f"VAULT_HSM_PIN={values.crypto_user}:PASSWORD",),
+    )
+    yield GuideStep(
+        "Start a new Vault, which creates the keys; one with data needs a seal migration:", ("vault operator init",)
+    )
+    yield GuideStep(
+        "Vault needs the HSMs all the time. Never delete a seal key, not even an old one: Vault would be lost."
+    )
+
+
+def _sqlserver(_: GuideValues) -> Iterator[GuideStep]:
+    yield GuideStep("SQL Server cannot use CloudHSM for TDE: it needs an EKM provider, and AWS ships none.")
+    yield GuideStep(
+        "Instead, encrypt its EBS volumes or its RDS storage with a KMS key of a key store in the cluster:",
+        ("hsmctl kms store create --help",),
+    )
+    yield GuideStep(
+        "Or use the EKM provider of Vault Enterprise, and seal Vault with the cluster:",
+        ("hsmctl integration guide vault",),
+    )
+
+
+GUIDES: Mapping[str, Callable[[GuideValues], Iterator[GuideStep]]] = {
+    "iis": _iis,
+    "adcs": _adcs,
+    "signtool": _signtool,
+    "vault": _vault,
+    "sqlserver": _sqlserver,
+}

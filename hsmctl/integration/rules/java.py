@@ -1,0 +1,99 @@
+"""Java programs and Tomcat, with AWS's JCE provider or with SunPKCS11 (user guide, third-offload-linux-jsse)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import PurePosixPath
+
+from hsmctl.integration.rules.file_parts import FilePart, MarkedBlock, OwnFile, lines
+from hsmctl.integration.rules.host import main_file
+from hsmctl.integration.rules.integration import HsmLibrary, Integration, Product, ServiceKey
+
+_JCE_PROVIDER = "com.amazonaws.cloudhsm.jce.provider.CloudHsmProvider"
+_FROM_ENVIRONMENT = (
+    "-Dorg.apache.tomcat.util.digester.PROPERTY_SOURCE=org.apache.tomcat.util.digester.EnvironmentPropertySource"
+)
+"""Lets server.xml name a variable instead of the PIN."""
+_TOPIC = "configuration"
+
+
+def java_variables(integration: Integration, pin: str) -> Mapping[str, str]:
+    """The variables of a Java program; every JVM reads JAVA_TOOL_OPTIONS."""
+    options = [f"-Djava.security.properties={integration.path('java.security')}"]
+    options += [_FROM_ENVIRONMENT] if integration.product is Product.TOMCAT else []
+    if integration.library is HsmLibrary.SUNPKCS11:
+        return {"JAVA_TOOL_OPTIONS": " ".join(options), "KEYSTORE_PASSWORD": pin}
+    return {
+        "JAVA_TOOL_OPTIONS": " ".join(options),
+        "KEYSTORE_PASSWORD": "changeit",  # the key store file of the JCE provider holds only certificates
+        "HSM_USER": integration.crypto_user,
+        "HSM_PASSWORD": pin.removeprefix(f"{integration.crypto_user}:"),
+        "CLASSPATH": _jars(integration),
+    }
+
+
+def java_parts(integration: Integration) -> Iterator[FilePart]:
+    """The provider, scripts for keytool and jarsigner, and Tomcat's connector."""
+    yield from _provider(integration)
+    for tool in ("keytool", "jarsigner"):
+        script = lines("#!/bin/sh", f'exec {integration.path("run")} {tool} {_store_options(integration)} "$@"')
+        yield OwnFile(path=integration.path(tool), topic=_TOPIC, content=script, mode=0o755)
+    if integration.product is Product.TOMCAT:
+        yield from _tomcat(integration)
+
+
+def _provider(integration: Integration) -> Iterator[OwnFile]:
+    """It is registered last: further up it would take over work that belongs in software."""
+    if integration.library is HsmLibrary.SUNPKCS11:
+        slot = "slotListIndex = 0" if integration.token_slot is None else f"slot = {integration.token_slot}"
+        content = lines("name = hsmctl", f'library = "{integration.module}"', slot)
+        yield OwnFile(path=integration.path("sunpkcs11.cfg"), topic=_TOPIC, content=content)
+        provider = f"SunPKCS11 {integration.path('sunpkcs11.cfg')}"
+    else:
+        yield OwnFile(path=integration.path("keystore"), topic=_TOPIC, owner=integration.user, derived=False)
+        provider = _JCE_PROVIDER
+    content = lines(f"security.provider.{integration.java_providers + 1}={provider}")
+    yield OwnFile(path=integration.path("java.security"), topic=_TOPIC, content=content)
+
+
+def _store_options(integration: Integration) -> str:
+    if integration.library is HsmLibrary.SUNPKCS11:
+        store = "-keystore NONE -storetype PKCS11 -providerName SunPKCS11-hsmctl"
+    else:
+        native = f"-J-Djava.library.path={PurePosixPath(integration.module).parent.parent}/lib"
+        store = f'-keystore "${{KEYSTORE:-{integration.path("keystore")}}}" -storetype CLOUDHSM'
+        store += f" -J-classpath '-J{_jars(integration)}' {native}"
+    return f"{store} -storepass:env KEYSTORE_PASSWORD"
+
+
+def _jars(integration: Integration) -> str:
+    return f"{PurePosixPath(integration.module).parent}/*"
+
+
+def _tomcat(integration: Integration) -> Iterator[MarkedBlock]:
+    if integration.library is HsmLibrary.CLOUDHSM_JCE:
+        # catalina.sh empties CLASSPATH and then reads setenv.sh.
+        home = PurePosixPath(integration.home)
+        base = home.parent if home.name == "conf" else f"/usr/share/{home.name}"
+        content = lines(f'CLASSPATH="${{CLASSPATH:+$CLASSPATH:}}{_jars(integration)}"')
+        yield MarkedBlock(path=f"{base}/bin/setenv.sh", topic="environment", content=content)
+    address = f' address="{integration.address.strip("[]")}"' if integration.address else ""
+    content = lines(
+        f'<Connector port="{integration.port}"{address} scheme="https" secure="true" SSLEnabled="true"',
+        '    sslImplementationName="org.apache.tomcat.util.net.jsse.JSSEImplementation">',
+        '  <SSLHostConfig protocols="TLSv1.2+TLSv1.3">',
+        *(line for key in integration.keys for line in _certificate(integration, key)),
+        "  </SSLHostConfig>",
+        "</Connector>",
+    )
+    yield MarkedBlock(path=main_file(integration), topic=_TOPIC, content=content, before=r"^(?=[ \t]*</Service>)")
+
+
+def _certificate(integration: Integration, key: ServiceKey) -> Iterator[str]:
+    yield f'    <Certificate type="{key.kind.upper()}" certificateKeyAlias="{key.label}"'
+    if integration.library is HsmLibrary.SUNPKCS11:
+        yield '        certificateKeystoreType="PKCS11" certificateKeystoreProvider="SunPKCS11-hsmctl"'
+        yield '        certificateKeystoreFile=""'
+    else:
+        yield f'        certificateKeystoreType="CLOUDHSM" certificateKeystoreFile="{integration.path("keystore")}"'
+    yield '        certificateKeystorePassword="${KEYSTORE_PASSWORD}" />'

@@ -1,0 +1,135 @@
+"""Checks of the cluster, the keys, and the certificates that are installed and served."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unknown, unread, warn
+from hsmctl.integration.rules.integration import Integration, ServiceKey
+from hsmctl.token.rules.key import Identity, Key
+from hsmctl.token.rules.replica import Reading
+
+_RENEW = timedelta(days=30)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceCertificate:
+    """What the checks need from a certificate."""
+
+    pem: str
+    subject: str
+    issuer: str
+    public_key: str
+    """PEM."""
+    names: tuple[str, ...]
+    not_before: datetime
+    not_after: datetime
+
+
+def cluster_finding(cluster: Cluster) -> IntegrationFinding:
+    """Whether services can rely on the cluster."""
+    if cluster.state is not ClusterState.ACTIVE:
+        return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", "hsmctl status")
+    zones = len({hsm.zone for hsm in cluster.active_hsms})
+    says = f"{counted(len(cluster.active_hsms), 'ACTIVE HSM')} in {counted(zones, 'Availability Zone')}"
+    if zones < 2:
+        return warn("cluster", f"{says}: one failure stops the service", "hsmctl hsm add")
+    return ok("cluster", says)
+
+
+def listed_keys(readings: Sequence[Reading]) -> dict[Identity, Key]:
+    """The keys that any replica lists."""
+    return {key.identity: key for each in readings if isinstance(each.outcome, Ok) for key in each.outcome.value.keys}
+
+
+def presence_finding(identity: Identity, readings: Sequence[Reading]) -> IntegrationFinding:
+    """Whether every replica lists the key with the same fingerprint."""
+    read = {each.replica.name: listed_keys([each]).get(identity) for each in readings if isinstance(each.outcome, Ok)}
+    if missing := sorted(name for name, key in read.items() if key is None):
+        return bad("key", f"{identity} is missing on {', '.join(missing)}", "hsmctl sync check")
+    if len({key.material for key in read.values() if key and key.material}) > 1:
+        return bad("key", f"{identity} has different values on the HSMs", "hsmctl sync check")
+    for reading in readings:
+        if isinstance(reading.outcome, Failed):
+            return unread("key", reading.outcome.error)
+    return ok("key", f"{identity} is on {', '.join(read) if len(read) == 1 else f'all {len(read)} HSMs'}")
+
+
+def coverage_finding(
+    identity: Identity, reported: Sequence[ReportedKey], connected: int, active: int
+) -> IntegrationFinding:
+    """Whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
+    coverage, hsms = {key.coverage for key in reported}, connected_hsms(connected, active)
+    if "inconsistent" in coverage:
+        return bad("coverage", f"{identity} is not on every HSM", "hsmctl sync check")
+    if coverage != {"full"}:
+        return unknown("coverage", f"cloudhsm-cli does not report where {identity} is", "hsmctl sync check")
+    if connected < active:
+        return unknown("coverage", f"{identity}: cloudhsm-cli is connected to {hsms}", "hsmctl net probe")
+    return ok("coverage", f"{identity} is on {hsms} (reported)")
+
+
+def signing_finding(key: Key) -> IntegrationFinding:
+    """Whether a private key can sign, and has only ever been in the HSM."""
+    name, what, fix = (
+        key.identity,
+        "key attributes",
+        "create another key with hsmctl key generate, and apply it with --key",
+    )
+    if "sign" not in key.attributes | key.unknown:
+        return bad(what, f"{name} may not sign", f"hsmctl key set {shell_word(name)} sign=true")
+    if "extractable" in key.attributes:
+        return warn(what, f"{name} can be exported with the PIN that is on the host", fix)
+    if not {"local", "never_extractable"} <= key.attributes:
+        return warn(what, f"the HSM does not report that {name} has never been outside it", fix)
+    return ok(what, f"{name} was made in the HSM and has never been extractable")
+
+
+def certificate_finding(
+    integration: Integration, key: ServiceKey, certificate: ServiceCertificate, public_key: str, now: datetime
+) -> IntegrationFinding:
+    """Whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
+    what, fix = "certificate", f"{integration.command('apply')} with --ca-key KEY, or with --csr-out and then --cert"
+    its, until = f"the certificate of {key.label}", f"{certificate.not_after:%Y-%m-%d}"
+    if certificate.public_key != public_key:
+        return bad(what, f"{its} ({certificate.subject}) belongs to another key than that on the HSM", fix)
+    if not certificate.not_before <= now <= certificate.not_after:
+        return bad(what, f"{its} is valid only from {certificate.not_before:%Y-%m-%d} to {until}", fix)
+    if lacking := [name for name in integration.server_names if not _covers(certificate, name)]:
+        return bad(what, f"{its} is not for {', '.join(lacking)}", fix)
+    if certificate.not_after - now < min(_RENEW, (certificate.not_after - certificate.not_before) / 3):
+        return warn(what, f"{its} expires on {until}", fix)
+    return ok(what, f"{its} belongs to the key on the HSM and is valid until {until}")
+
+
+def _covers(certificate: ServiceCertificate, name: str) -> bool:
+    return bool({name.lower(), f"*.{name.lower().partition('.')[2]}"} & {each.lower() for each in certificate.names})
+
+
+def handshake_finding(
+    integration: Integration, key: ServiceKey, served: Sequence[ServiceCertificate]
+) -> IntegrationFinding:
+    """Whether the server completed a handshake with the key's certificate, for which it must sign with the key."""
+    if any(key.certificate.startswith(each.pem) for each in served):
+        return ok("handshake", f"{integration.listen} serves the certificate of {key.label} and signs with its key")
+    others = ", ".join(dict.fromkeys(f"{each.subject} until {each.not_after:%Y-%m-%d}" for each in served))
+    says = f"{integration.listen} does not serve the certificate of {key.label}, but {others}"
+    return bad("handshake", says, f"{integration.command('apply')}; no other site may have the same port and name")
+
+
+def key_file_findings(
+    public_keys: Mapping[str, str], files: Mapping[str, str], folders: Sequence[str]
+) -> Iterator[IntegrationFinding]:
+    """Whether a private key is also a file. Both mappings hold public keys: by label, and by the path of a key file."""
+    for label, public_key in public_keys.items():
+        if copies := [path for path, found in files.items() if found == public_key]:
+            fix = "apply a new key with --key, revoke the certificate, and delete the file"
+            yield bad("key file", f"the private key {label} is also in {', '.join(copies)}", fix)
+        else:
+            yield ok("key file", f"{label} is in no unencrypted PEM file in {', '.join(folders)}")

@@ -1,0 +1,113 @@
+"""Chooses the library that connects a product to the HSM (user guide, openssl-library, openssl-provider-library)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.integration.rules.host import HostSoftware, version_of
+from hsmctl.integration.rules.integration import OPENSSL_SERVERS, HsmLibrary, Integration, Product
+
+_RSA = ("RSA-2048", "RSA-3072", "RSA-4096")
+_JAVA = (Product.TOMCAT, Product.JAVA)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LibraryNeeds:
+    """What a library serves, and what it needs on the host."""
+
+    products: tuple[Product, ...]
+    package: str = ""
+    file: str = ""
+    """A pattern for its path."""
+    component: str = "pkcs11"
+    """The component of Client SDK 5 whose configuration it uses."""
+    openssl: str = ""
+    """The oldest version."""
+    algorithms: tuple[str, ...] = ("RSA", "EC P-256", "EC P-384", "EC P-521")
+    """How the names of the supported algorithms begin."""
+
+    @property
+    def from_aws(self) -> bool:
+        """Whether it talks to CloudHSM itself, without a PKCS#11 module."""
+        return self.component != "pkcs11"
+
+
+NEEDS: Mapping[HsmLibrary, LibraryNeeds] = {
+    HsmLibrary.CLOUDHSM_PROVIDER: LibraryNeeds(
+        products=(Product.NGINX, Product.HAPROXY),
+        package="cloudhsm-openssl-provider",
+        file="*cloudhsm_openssl_provider.so",
+        component="openssl-provider",
+        openssl="3.2",
+    ),
+    HsmLibrary.CLOUDHSM_ENGINE: LibraryNeeds(
+        products=(Product.NGINX, Product.APACHE),
+        package="cloudhsm-dyn",
+        file="*/libcloudhsm_openssl_engine.so",
+        component="dyn",
+        openssl="1.1.1",
+        algorithms=(*_RSA, "EC P-256", "EC P-384"),
+    ),
+    HsmLibrary.CLOUDHSM_JCE: LibraryNeeds(
+        products=_JAVA, package="cloudhsm-jce", file="*/java/cloudhsm-*.jar", component="jce", algorithms=("RSA",)
+    ),
+    HsmLibrary.PKCS11_PROVIDER: LibraryNeeds(
+        products=OPENSSL_SERVERS, package="pkcs11-provider", file="*/ossl-modules/pkcs11.so", openssl="3.0.7"
+    ),
+    HsmLibrary.PKCS11_ENGINE: LibraryNeeds(
+        products=(Product.NGINX, Product.APACHE),
+        package="libengine-pkcs11-openssl (Red Hat: openssl-pkcs11)",
+        file="*/engines-*/pkcs11.so",
+        openssl="1.1.1",
+    ),
+    HsmLibrary.SUNPKCS11: LibraryNeeds(products=_JAVA),
+    HsmLibrary.PKCS11: LibraryNeeds(products=(Product.PKCS11, Product.ORACLE), algorithms=("",)),
+}
+"""In the order of preference."""
+
+
+def choose_library(
+    integration: Integration, wanted: HsmLibrary | None, software: HostSoftware, hsm_type: str
+) -> HsmLibrary:
+    """The wanted library, or the first that the host allows: one of AWS for CloudHSM, else one for PKCS#11.
+
+    Raises:
+        UsageError: the wanted library is not for this product or token.
+        Conflict: the host allows none; the error says why for each.
+    """
+    product = integration.product
+    fitting = [each for each, needs in NEEDS.items() if product in needs.products]
+    fitting = [each for each in fitting if NEEDS[each].from_aws == integration.on_cloudhsm] or fitting
+    if wanted and wanted not in fitting:
+        why = f"it does not connect {product} to {integration.token or 'the lab'}"
+        raise UsageError(f"--library {wanted}", why, f"choose {' or '.join(fitting)}")
+    obstacles = {each: _obstacle(each, product, software, hsm_type) for each in ([wanted] if wanted else fitting)}
+    for library, obstacle in obstacles.items():
+        if not obstacle:
+            return library
+    why = "; ".join(f"{library} needs {obstacle}" for library, obstacle in obstacles.items())
+    raise Conflict(f"{product} on {integration.host} has no library for the HSM", why, "hsmctl help integrations")
+
+
+def check_algorithm(library: HsmLibrary, label: str, algorithm: str) -> None:
+    """Raise Conflict unless the library is set up with such keys."""
+    supported = NEEDS[library].algorithms
+    if not algorithm.startswith(supported):
+        why = f"it is {algorithm}; with {library} hsmctl supports {', '.join(supported)}"
+        raise Conflict(f"cannot use the key {label}", why, "--generate rsa")
+
+
+def _obstacle(library: HsmLibrary, product: Product, software: HostSoftware, hsm_type: str) -> str:
+    """What the library needs and does not have; empty if it can be used."""
+    needs = NEEDS[library]
+    if version_of(software.openssl) < version_of(needs.openssl):
+        return f"OpenSSL {needs.openssl} or later (found: {software.openssl or 'no command openssl'})"
+    if library is HsmLibrary.CLOUDHSM_PROVIDER and hsm_type.startswith("hsm1"):
+        return f"a cluster of hsm2m.medium (found: {hsm_type})"
+    if product is Product.HAPROXY and version_of(software.haproxy) < (2, 6):
+        return f"HAProxy 2.6 or later (found: {software.haproxy or 'no command haproxy'})"
+    if product in _JAVA and not software.java_providers:
+        return "Java 9 or later, with keytool"
+    return f"the package {needs.package}" if needs.file and not software.find(needs.file) else ""

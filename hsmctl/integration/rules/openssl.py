@@ -1,0 +1,93 @@
+"""How a server's OpenSSL finds the HSM and a key: its own configuration, variables, and files that refer to keys."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator, Mapping
+from textwrap import wrap
+from urllib.parse import quote
+
+from hsmctl.integration.rules.file_parts import OwnFile, lines
+from hsmctl.integration.rules.integration import BY_REFERENCE, HsmLibrary, Integration, Product, ServiceKey
+
+_SEQUENCE, _VISIBLE_STRING, _UTF8_STRING = 0x30, 0x1A, 0x0C
+
+
+def openssl_variables(integration: Integration, pin: str) -> Mapping[str, str]:
+    """The variables of the server."""
+    variables = {"CLOUDHSM_PIN": pin} if integration.library in BY_REFERENCE else {}
+    return variables | ({"OPENSSL_CONF": integration.path("openssl.cnf")} if _activation(integration) else {})
+
+
+def openssl_parts(integration: Integration, references: Mapping[str, str]) -> Iterator[OwnFile]:
+    """The files. The system's configuration is included and never changed, or every program would use the HSM."""
+    if activation := _activation(integration):
+        section = integration.openssl_section or "openssl_init"
+        included = integration.openssl_file and f".include {integration.openssl_file}"
+        content = lines(f"openssl_conf = {section}", included, f"[{section}]", *activation)
+        yield OwnFile(path=integration.path("openssl.cnf"), topic="OpenSSL", content=content)
+    derived = integration.library not in BY_REFERENCE
+    for key in integration.keys if integration.library is not HsmLibrary.PKCS11_ENGINE else ():
+        content = _uri_pem(_uri(integration, key)) if derived else references.get(key.kind, "")
+        if integration.product is Product.HAPROXY and not derived:
+            content = key.certificate + content
+        path = key_source(integration, key)
+        yield OwnFile(path=path, topic="key reference", content=content, mode=0o400, derived=derived)
+
+
+def key_source(integration: Integration, key: ServiceKey) -> str:
+    """What the server gets instead of a key file."""
+    if integration.library is HsmLibrary.PKCS11_ENGINE:
+        return f"{_uri(integration, key)}?pin-source=file:{integration.path('pin')}"
+    if integration.library is HsmLibrary.PKCS11_PROVIDER and integration.product is Product.HAPROXY:
+        # The provider finds no URI behind a certificate. HAProxy then reads the file of the same name with .key.
+        return integration.path(f"{key.kind}.crt.key")
+    return integration.path(f"{key.kind}-reference.pem")
+
+
+def _activation(integration: Integration) -> tuple[str, ...]:
+    """The lines that activate the library; none if the server does that itself."""
+    match integration.library:
+        case HsmLibrary.CLOUDHSM_PROVIDER if integration.product is not Product.HAPROXY:
+            return _provider("cloudhsm")
+        case HsmLibrary.PKCS11_PROVIDER:
+            return (
+                *_provider("pkcs11"),
+                f"pkcs11-module-path = {integration.module}",
+                f"pkcs11-module-token-pin = file:{integration.path('pin')}",
+                "pkcs11-module-quirks = no-deinit no-operation-state",
+            )
+        case HsmLibrary.PKCS11_ENGINE:
+            sections = ("engines = engine_sect", "[engine_sect]", "pkcs11 = pkcs11_engine", "[pkcs11_engine]")
+            return *sections, f"MODULE_PATH = {integration.module}", "init = 0"
+        case _:
+            return ()
+
+
+def _provider(name: str) -> tuple[str, ...]:
+    listed = ("providers = provider_sect", "[provider_sect]", "default = default_sect", f"{name} = {name}_sect")
+    return *listed, "[default_sect]", "activate = 1", f"[{name}_sect]", "activate = 1"
+
+
+def _uri(integration: Integration, key: ServiceKey) -> str:
+    """The key's PKCS#11 URI, with every character encoded that a server's configuration could interpret."""
+    attributes = {
+        "token": quote(integration.token_label, safe=""),
+        "slot-id": "" if integration.token_slot is None else str(integration.token_slot),
+        "id": "".join(f"%{byte:02X}" for byte in key.identity.key_id),
+        "object": quote(key.label, safe=""),
+        "type": "private",
+    }
+    return "pkcs11:" + ";".join(f"{name}={value}" for name, value in attributes.items() if value)
+
+
+def _uri_pem(uri: str) -> str:
+    """A URI in the form that pkcs11-provider accepts wherever a program reads a key file."""
+    encoded = _der(_SEQUENCE, _der(_VISIBLE_STRING, b"PKCS#11 Provider URI v1.0") + _der(_UTF8_STRING, uri.encode()))
+    body = wrap(base64.b64encode(encoded).decode(), 64)
+    return lines("-----BEGIN PKCS#11 PROVIDER URI-----", *body, "-----END PKCS#11 PROVIDER URI-----")
+
+
+def _der(tag: int, value: bytes) -> bytes:
+    length = len(value).to_bytes((len(value).bit_length() + 7) // 8)
+    return bytes([tag] if len(value) < 0x80 else [tag, 0x80 | len(length)]) + length + value

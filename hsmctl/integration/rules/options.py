@@ -1,0 +1,130 @@
+"""What the operator asks for. Values end up in the configurations of servers, so each must have a plain form."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.text_format import brief, printable
+from hsmctl.integration.rules.integration import CERTIFIED, NAME, OPENSSL_SERVERS, SERVERS, HsmLibrary, Product
+
+KEY_TYPES = {
+    "rsa": "RSA-2048",
+    "rsa-3072": "RSA-3072",
+    "rsa-4096": "RSA-4096",
+    "ec": "EC P-256",
+    "ec-p384": "EC P-384",
+}
+"""The algorithm for each value of --generate; every library supports them."""
+_DNS_NAME = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}"
+_IPV6 = r"\[[0-9A-Fa-f:.]{2,45}\]"
+_PORT = r"(?P<port>[1-9][0-9]{0,4})"
+_WORD = r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}"
+_PATH = (r"(/[A-Za-z0-9_.+@-]+){1,40}/?", "an absolute path of letters, digits and _.+@-")
+_FORMS = {
+    "name": (NAME.pattern, "up to 32 lower-case letters, digits, underscores and single dashes"),
+    "key label": (r"\w[\w .:@+/*-]{0,126}", "a key whose label has only letters, digits, spaces and _.:@+/*-"),
+    "--listen": (rf"(([0-9]{{1,3}}(\.[0-9]{{1,3}}){{3}}|{_IPV6}):)?{_PORT}", "PORT or IP:PORT, such as 10.0.0.5:443"),
+    "--upstream": (rf"({_DNS_NAME}|{_IPV6}):{_PORT}", "HOST:PORT, such as 127.0.0.1:8080"),
+    "--server-name": (rf"(\*\.)?{_DNS_NAME}", "a DNS name in ASCII, such as www.example.com"),
+    "--user": (_WORD, "the name of an account on the host"),
+    "--unit": (_WORD, "the name of a systemd service"),
+    "--crypto-user": (r"[A-Za-z0-9_]{1,31}", "a name from: hsmctl user list"),
+    "--module": _PATH,
+    "--home": _PATH,
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateSource:
+    """Where the certificates come from; without a source, keys keep those that they have."""
+
+    files: Mapping[str, bytes] = field(default_factory=dict)
+    """The content of certificate files, by name."""
+    ca_key: str = ""
+    ca_token: str = ""
+    ca_certificate: bytes = b""
+    self_signed: bool = False
+    csr_folder: str = ""
+    subject: str = ""
+    days: int = 90
+
+    @property
+    def chosen(self) -> list[str]:
+        """The options that name a source."""
+        sources = (self.files, self.ca_key, self.self_signed, self.csr_folder)
+        names = ("--cert", "--ca-key", "--self-signed", "--csr-out")
+        return [name for name, given in zip(names, sources, strict=True) if given]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IntegrationOptions:
+    """The options of `plan` and `apply`. An empty one keeps the value that the integration has."""
+
+    name: str
+    host: str = ""
+    product: Product | None = None
+    library: HsmLibrary | None = None
+    cluster: str = ""
+    token: str = ""
+    crypto_user: str = ""
+    password_file: str = ""
+    keys: tuple[str, ...] = ()
+    generate: tuple[str, ...] = ()
+    certificates: CertificateSource = field(default_factory=CertificateSource)
+    listen: str = ""
+    server_names: tuple[str, ...] = ()
+    upstream: str = ""
+    user: str = ""
+    unit: str = ""
+    module: str = ""
+    home: str = ""
+
+
+def check_form(what: str, value: str) -> None:
+    """Raise UsageError unless a value has the form that its option needs."""
+    pattern, wanted = _FORMS[what]
+    found = re.fullmatch(pattern, value)
+    if not found or int(found.groupdict().get("port", 0)) > 65_535:
+        raise UsageError(f"{what} '{brief(printable(value))}'", "this value cannot be used", f"give {wanted}")
+
+
+def check_options(options: IntegrationOptions) -> None:
+    """Raise UsageError if a value is not valid, or options contradict each other."""
+    check_form("name", options.name)
+    for option, value, _ in _given(options):
+        if option in _FORMS:
+            check_form(option, value)
+    source = options.certificates
+    if len(source.chosen) > 1:
+        raise UsageError(" and ".join(source.chosen), "certificates come from one source", "give one of them")
+    if (source.ca_token or source.ca_certificate) and not source.ca_key:
+        raise UsageError("--ca-cert and --ca-on", "they describe the key of a CA", "add --ca-key KEY")
+
+
+def check_options_fit(options: IntegrationOptions, product: Product) -> None:
+    """Raise UsageError if an option has no meaning for the product."""
+    for option, _, products in _given(options):
+        if product not in products:
+            raise UsageError(f"{option} with {product}", f"it is for {', '.join(products)}", "leave it out")
+
+
+def _given(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:
+    """Each option that was given, with its value and the products that it is for."""
+    every, keyed = tuple(Product), (*CERTIFIED, Product.PKCS11)
+    rows = (
+        ("--listen", options.listen, SERVERS),
+        ("--upstream", options.upstream, OPENSSL_SERVERS),
+        ("--user", options.user, every),
+        ("--unit", options.unit, keyed),
+        ("--crypto-user", options.crypto_user, every),
+        ("--module", options.module, every),
+        ("--home", options.home, (Product.TOMCAT, Product.ORACLE)),
+        *(("--server-name", name, CERTIFIED) for name in options.server_names),
+        *(("--key", key, keyed) for key in options.keys),
+        *(("--generate", kind, keyed) for kind in options.generate),
+        *((option, option, CERTIFIED) for option in options.certificates.chosen),
+    )
+    return (row for row in rows if row[1])

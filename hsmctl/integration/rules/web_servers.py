@@ -1,0 +1,140 @@
+"""The configuration of NGINX, Apache httpd and HAProxy (user guide, third-offload-linux-openssl)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from textwrap import indent
+
+from hsmctl.integration.rules.file_parts import TOP, FilePart, MarkedBlock, OwnFile, lines
+from hsmctl.integration.rules.host import layout_of, main_file
+from hsmctl.integration.rules.integration import ENGINES, HsmLibrary, Integration, Product
+from hsmctl.integration.rules.openssl import key_source
+
+CHROOT = r"[ \t]*chroot[ \t]"
+_TOPIC = "configuration"
+_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
+"""With these the key only signs. Key exchange with RSA would need a key that also decrypts."""
+
+
+def server_parts(integration: Integration, variables: Sequence[str]) -> Iterator[FilePart]:
+    """A site that uses the keys; `variables` are the names in the service's environment."""
+    if integration.product is Product.NGINX:
+        yield _tls_file(integration, _nginx_tls(integration))
+        yield _nginx_main(integration, variables)
+        yield _site_file(integration, _nginx_site(integration))
+    elif integration.product is Product.APACHE:
+        yield _tls_file(integration, _apache_tls(integration))
+        yield _site_file(integration, lines(*_apache_server(integration)) + _apache_site(integration))
+    else:
+        yield MarkedBlock(path=main_file(integration), topic=_TOPIC, content=_haproxy(integration), disables=CHROOT)
+
+
+def _tls_file(integration: Integration, settings: Iterator[str]) -> OwnFile:
+    """The lines for the keys, in a file that the operator's own sites can include too."""
+    return OwnFile(path=integration.path("tls.conf"), topic=_TOPIC, content=lines(*settings))
+
+
+def _site_file(integration: Integration, content: str) -> OwnFile:
+    # Read last: Red Hat's ssl.conf sets SSLCryptoDevice too, and the last value counts.
+    path = f"{integration.home}/{layout_of(integration).sites}/zz-hsmctl-{integration.name}.conf"
+    note = f"# Written by hsmctl integration apply {integration.name}, which replaces changes.\n"
+    return OwnFile(path=path, topic=_TOPIC, content=note + content)
+
+
+def _section(head: str, *body: str, end: str = "") -> str:
+    return lines(head) + indent(lines(*body), "    ") + lines(end)
+
+
+def _nginx_main(integration: Integration, variables: Sequence[str]) -> MarkedBlock:
+    """NGINX removes every variable from its workers that `env` does not name."""
+    engine = ENGINES.get(integration.library, "")
+    content = lines(engine and f"ssl_engine {engine};", *(f"env {name};" for name in variables))
+    return MarkedBlock(path=main_file(integration), topic=_TOPIC, content=content, before=TOP)
+
+
+def _nginx_tls(integration: Integration) -> Iterator[str]:
+    prefix = "engine:pkcs11:" if integration.library is HsmLibrary.PKCS11_ENGINE else ""
+    for key in integration.keys:
+        yield f"ssl_certificate {integration.path(f'{key.kind}.crt')};"
+        yield f'ssl_certificate_key "{prefix}{key_source(integration, key)}";'
+    yield "ssl_protocols TLSv1.2 TLSv1.3;"
+    yield f"ssl_ciphers {_CIPHERS};"
+
+
+def _nginx_site(integration: Integration) -> str:
+    proxy = (
+        "proxy_set_header Host $host;",
+        "proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;",
+        "proxy_set_header X-Forwarded-Proto https;",
+        f"location / {{ proxy_pass http://{integration.upstream}; }}",
+    )
+    return _section(
+        "server {",
+        f"listen {integration.listen} ssl;",
+        f"server_name {' '.join(integration.server_names)};",
+        f"include {integration.path('tls.conf')};",
+        *(proxy if integration.upstream else ("return 204;",)),
+        end="}",
+    )
+
+
+def _apache_tls(integration: Integration) -> Iterator[str]:
+    yield "SSLEngine on"
+    for key in integration.keys:
+        yield f"SSLCertificateFile {integration.path(f'{key.kind}.crt')}"
+        yield f'SSLCertificateKeyFile "{key_source(integration, key)}"'
+    yield "SSLProtocol -all +TLSv1.2 +TLSv1.3"
+    yield f"SSLCipherSuite {_CIPHERS}"
+
+
+def _apache_server(integration: Integration) -> Iterator[str]:
+    """Modules and port. Where mod_ssl is enabled, the package listens on 443, and a second Listen is an error."""
+    listen = f"Listen {integration.listen} https"
+    yield _unless_loaded("ssl", listen) if integration.port == "443" else listen
+    folder = "modules" if integration.home == "/etc/httpd" else "/usr/lib/apache2/modules"
+    for module in ("ssl", "proxy", "proxy_http", "headers") if integration.upstream else ("ssl", "alias"):
+        yield _unless_loaded(module, f"LoadModule {module}_module {folder}/mod_{module}.so")
+    if integration.library is HsmLibrary.CLOUDHSM_ENGINE:
+        yield "SSLCryptoDevice cloudhsm"
+
+
+def _unless_loaded(module: str, line: str) -> str:
+    return _section(f"<IfModule !{module}_module>", line, end="</IfModule>").rstrip()
+
+
+def _apache_site(integration: Integration) -> str:
+    proxy = (
+        "ProxyPreserveHost On",
+        "RequestHeader set X-Forwarded-Proto https",
+        f"ProxyPass / http://{integration.upstream}/",
+        f"ProxyPassReverse / http://{integration.upstream}/",
+    )
+    return _section(
+        f"<VirtualHost {integration.address or '*'}:{integration.port}>",
+        f"ServerName {plain_name(integration)}",
+        f"ServerAlias {' '.join(integration.server_names)}",
+        f"Include {integration.path('tls.conf')}",
+        *(proxy if integration.upstream else ("Redirect 204 /",)),
+        end="</VirtualHost>",
+    )
+
+
+def _haproxy(integration: Integration) -> str:
+    providers = _section("global", "ssl-provider default", "ssl-provider cloudhsm")
+    certificates = " ".join(f"crt {key_source(integration, key).removesuffix('.key')}" for key in integration.keys)
+    proxy = (
+        "option forwardfor",
+        "http-request set-header X-Forwarded-Proto https",
+        f"server upstream {integration.upstream}",
+    )
+    return (providers if integration.library is HsmLibrary.CLOUDHSM_PROVIDER else "") + _section(
+        f"listen hsmctl-{integration.name}",
+        "mode http",
+        f"bind {integration.address}:{integration.port} ssl ssl-min-ver TLSv1.2 ciphers {_CIPHERS} {certificates}",
+        *(proxy if integration.upstream else ("http-request return status 204",)),
+    )
+
+
+def plain_name(integration: Integration) -> str:
+    """A name of the site without a wildcard."""
+    return next(iter(integration.server_names), "localhost").replace("*", "hsmctl")

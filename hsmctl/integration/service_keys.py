@@ -1,0 +1,177 @@
+"""The keys of an integration on their HSM, as the crypto user of the service sees them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import ContextKind
+from hsmctl.host.cli_ports import ConsoleSession
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import Role
+from hsmctl.integration.context import IntegrationContext
+from hsmctl.integration.rules.finding import IntegrationFinding, unread
+from hsmctl.integration.rules.integration import Integration, ServiceKey
+from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
+from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.list_and_generate import KeyService
+from hsmctl.token.ports import Login
+from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, text
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_purpose import Purpose, attributes_for
+from hsmctl.token.rules.pkcs11_uri import Uri
+from hsmctl.token.rules.replica import Reading, Replica
+from hsmctl.token.token_opener import TokenOpener
+
+SECONDS = 60.0
+"""Time limit of one request to the HSMs, with the login."""
+
+
+def find_replicas(services: IntegrationContext, cluster: str, token: str) -> tuple[Replica, ...]:
+    """The HSMs of a cluster of the lab, or one token of the context.
+
+    Raises:
+        Conflict: nothing matches.
+        UsageError: several tokens do.
+    """
+    if services.context.kind is ContextKind.LAB and not token:
+        if hsms := services.replicas(services.cluster.only(cluster or None)):
+            return hsms
+        raise Conflict("no HSM available", "the cluster has no HSM", "hsmctl hsm add")
+    known = services.token_replicas()
+    cluster_id = services.cluster.only(cluster).cluster_id if cluster else ""
+    found = [each for each in known if cluster_id in ("", each.realm)]
+    # The contexts of two operators can have different names for the token of one cluster.
+    found = [each for each in found if token in ("", each.name)] or (found if cluster else [])
+    names = ", ".join(each.name for each in known)
+    if not found:
+        raise Conflict(f"no token {token or f'for {cluster}'}", f"the context has {names}", "hsmctl token list")
+    if len({each.realm or each.name for each in found}) > 1:
+        raise UsageError("which token?", f"the context has several unrelated tokens: {names}", "--on NAME")
+    return (found[0],)
+
+
+def open_keys(services: IntegrationContext, integration: Integration, password_file: str = "") -> ServiceKeys:
+    """The keys of an integration. The password of another crypto user than the context's is in the file, or typed."""
+    replicas = find_replicas(services, integration.cluster_id, integration.token)
+    return ServiceKeys(services, replicas, login_of(services, replicas[0], integration.crypto_user, password_file))
+
+
+def login_of(services: IntegrationContext, replica: Replica, user: str, password_file: str) -> Login:
+    """The login of a crypto user; raises UsageError if it would certainly be refused."""
+    own, prompt = services.login_entry(replica).user, f"password of {user}"
+    if user == own:
+        return services.login(replica)
+    if not own:
+        raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "leave the user out")
+    source = Source(SourceKind.FILE, (password_file,))
+    password = services.secret(source, prompt) if password_file else services.asked(prompt)
+    if password.reveal().startswith(f"{user}:"):
+        raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds itself", "write only the password")
+    return Login(user, password)
+
+
+def name_of(key: ServiceKey) -> KeyName:
+    """The name that finds a key on its token."""
+    identity = key.identity
+    return KeyName(text=key.label, uri=Uri(label=identity.label, key_id=identity.key_id))
+
+
+@dataclass(frozen=True)
+class ServiceKeys:
+    """The keys of one crypto user in one cluster or token."""
+
+    services: IntegrationContext
+    replicas: tuple[Replica, ...]
+    login: Login
+
+    @property
+    def pin(self) -> str:
+        """The PIN of PKCS#11."""
+        return f"{self.login.user}{':' if self.login.user else ''}{self.login.password.reveal()}"
+
+    @property
+    def door(self) -> TokenOpener:
+        """Opens the token as this user."""
+        return replace(self.services.keys.door, login=lambda _: self.login)
+
+    @property
+    def certificates(self) -> KeyCertificates:
+        """Makes requests and certificates as this user."""
+        return replace(self.services.keys.certificates, door=self.door)
+
+    @cached_property
+    def readings(self) -> Sequence[Reading]:
+        """What each replica lists, read once; raises the first error if none could be read."""
+        readings = list(self._service.sync.readings(self.replicas, seconds=SECONDS / 2))
+        if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
+            raise first.error
+        return readings
+
+    @cached_property
+    def listed(self) -> dict[Identity, Key]:
+        """The keys that any replica lists."""
+        return listed_keys(self.readings)
+
+    def public_key(self, key: ServiceKey) -> str:
+        """The public key as the HSM gives it, PEM."""
+        return self.certificates.public(self.replicas, name_of(key), seconds=SECONDS)[1].decode()
+
+    def generate(self, key: ServiceKey) -> None:
+        """Create a key pair that can only sign and cannot be exported."""
+        kind, identity = KeyKind(key.kind), key.identity
+        attributes = attributes_for(kind, Purpose.TLS, {})
+        attributes["private"]["sensitive"] = True
+        size = key.algorithm[len(kind) + 1 :]
+        spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
+        self._service.generate(self.replicas, spec, seconds=SECONDS)
+
+    def presence(self, identities: Sequence[Identity]) -> Iterator[IntegrationFinding]:
+        """Whether the keys are on every HSM. Of a cluster that is reached as one token, only cloudhsm-cli knows."""
+        yield from (presence_finding(identity, self.readings) for identity in identities)
+        first = self.replicas[0]
+        if identities and first.realm and any(entry.name == first.name for entry in self.services.context.tokens):
+            try:
+                yield from self._coverage(identities)
+            except HsmctlError as error:
+                yield unread("coverage", error)
+
+    def references(self, keys: Sequence[ServiceKey]) -> dict[str, str]:
+        """The reference PEM file of each key, by its kind; raises Conflict unless each is listed once."""
+        with self._session() as (session, _):
+            return {key.kind: session.reference_pem(_only(key, _reported(session, key.identity))) for key in keys}
+
+    def _coverage(self, identities: Sequence[Identity]) -> list[IntegrationFinding]:
+        active = len(self.services.cluster.show(self.replicas[0].realm).active_hsms)
+        with self._session() as (session, connected):
+            return [coverage_finding(each, _reported(session, each), connected, active) for each in identities]
+
+    @contextmanager
+    def _session(self) -> Iterator[tuple[ConsoleSession, int]]:
+        """A session of cloudhsm-cli, and the number of HSMs that it is connected to."""
+        with self.services.console.open(self.replicas[0].realm) as console:
+            connected = len(console.hsms())
+            with console.login(self.login, Role.CRYPTO_USER) as session:
+                yield session, connected
+
+    @property
+    def _service(self) -> KeyService:
+        key, login = self.services.key, self.door.login
+        return replace(key, login=login, sync=replace(key.sync, login=login))
+
+
+def _reported(session: ConsoleSession, identity: Identity) -> Sequence[ReportedKey]:
+    by_id = {"id": f"0x{identity.key_id.hex()}"} if identity.key_id else {}
+    return session.keys({"label": text(identity.label), "class": identity.object_class, **by_id})[0]
+
+
+def _only(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
+    if len(reported) != 1:
+        why = f"cloudhsm-cli lists {len(reported)} private keys with its label and id"
+        raise Conflict(f"cannot refer to the key {key.label}", why, "hsmctl key list")
+    return reported[0].reference

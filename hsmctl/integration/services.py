@@ -1,0 +1,53 @@
+"""All services for the integrations of one context, and the playbook of their plans."""
+
+from __future__ import annotations
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.polling import Wait
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.operation import Found, OperationFailed
+from hsmctl.change.rules.plan import Step
+from hsmctl.integration.checks import IntegrationChecks
+from hsmctl.integration.context import IntegrationContext
+from hsmctl.integration.guides import IntegrationGuides
+from hsmctl.integration.host_runners import HOST_STEPS, ServiceHostStep
+from hsmctl.integration.key_runners import KEY_STEPS, ServiceKeyStep
+from hsmctl.integration.plans import IntegrationPlans
+from hsmctl.integration.ports import ServiceHosts
+from hsmctl.integration.records import IntegrationRecords
+from hsmctl.integration.rules.steps import IntegrationChange
+from hsmctl.integration.service_keys import open_keys
+
+
+class IntegrationServices:
+    """Lists, plans and checks integrations."""
+
+    def __init__(self, services: IntegrationContext, hosts: ServiceHosts) -> None:
+        self._services = services
+        self.records = IntegrationRecords(services, hosts)
+        self.plans = IntegrationPlans(services, self.records)
+        self.checks = IntegrationChecks(services, self.records)
+        self.guides = IntegrationGuides(services)
+
+    @property
+    def playbook(self) -> Playbook:
+        """How the steps are run. One that was interrupted is run again."""
+        on_hsm, on_host = (Runner(run, lambda _, __: None) for run in (self._on_hsm, self._on_host))
+        return Playbook({**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)})
+
+    def _on_hsm(self, step: Step, found: Found) -> Wait[Found]:
+        yield from ()
+        change = IntegrationChange.of(step, found)
+        hsm = open_keys(self._services, change.integration, change.password_file)
+        try:
+            return KEY_STEPS[step.action](ServiceKeyStep(hsm, change.integration, step.inputs))
+        except (Conflict, UsageError) as error:
+            # The fix is another option, and so another plan, which uses the keys that this one has created.
+            raise OperationFailed(error.what, error.why, error.hint) from error
+
+    def _on_host(self, step: Step, found: Found) -> Wait[Found]:
+        yield from ()
+        change = IntegrationChange.of(step, found)
+        with self.records.hosts.open(change.integration.host) as host:
+            ServiceHostStep(self._services, host, change, step).run()
+        return {}
