@@ -14,8 +14,11 @@ import pytest
 from command_run import hsmctl
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
+from memory_clients import Stored
 from prometheus_client.parser import text_string_to_metric_families
 from world import HSMS, World, aes
+
+from hsmctl.base.errors import Unreachable
 
 NAMES = (
     "</text><script>alert(1)</script>",
@@ -72,3 +75,21 @@ def test_commands_to_copy_run_nothing_else() -> None:
         "`id`",
         "$(id)",
     } == set()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("status --host", "status --host -o nagios", "cluster list", "cluster show", "key list", "key list -o name"),
+        *("user list", "user list -o name", "sync check --via login", "sync check --via lab-node", "timeline"),
+        *("sync watch --count 1 -o table", "client check", "posture check", "hsm add --dry-run"),
+    ],
+)
+def test_no_control_sequence_reaches_a_terminal_in_answers_errors_or_logs(command: str) -> None:
+    world, name = hostile(), "\x1b]0;title\x07\x9b2J\u202e"
+    world.plane.held = {key: replace(each, tags={"Name": name}, message=name) for key, each in world.plane.held.items()}
+    world.consoles.cluster.users[HSMS[0]][name] = Stored(name, "")
+    world.history.error = world.trail.error = world.clients.errors["app1"] = Unreachable(name, name, name)
+    ran = hsmctl(world, *command.split(), "-vv")
+    assert ran.out
+    assert not set("\x1b\x07\x9b\u202e") & set(ran.out + ran.err)

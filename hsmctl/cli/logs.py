@@ -7,6 +7,7 @@ import re
 from typing import TextIO
 
 from hsmctl.base.secret import redact
+from hsmctl.base.text_format import printable
 
 _PEM = r"(?s)-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)"
 _NAMED = (
@@ -20,8 +21,8 @@ class RedactingFormatter(logging.Formatter):
     """Formats a record including its traceback, then removes secrets."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record's text without secrets."""
-        return redacted(super().format(record))
+        """The record's text without secrets and control characters."""
+        return "\n".join(map(printable, redacted(super().format(record)).split("\n")))
 
 
 def redacted(text: str) -> str:

@@ -1,7 +1,7 @@
 """Every fault of the lab at every command that judges a cluster: its exit code, what is named, and nothing else.
 
 The columns are `status`, `status --host`, `sync check`, `user list` and `client check`. Nagios, metrics and the UI show
-what `status` found.
+what `status` found, and `sync watch` what `sync check` found.
 """
 
 from __future__ import annotations
@@ -124,6 +124,35 @@ def test_every_door_tells_the_same_truth(fault: str, tmp_path: Path) -> None:
     world = healthy()
     FAULTS.get(fault, id)(world)
     _shown_elsewhere(world, codes[0], named(answers[0]), tmp_path / "hsmctl.prom")
+    assert ask(world, "sync", "watch", "--count", "1", "--timeout", "3m").code == codes[2]
+
+
+@pytest.mark.parametrize(
+    ("fault", "door", "name"),
+    [
+        ("user-locked", "user list", "crypto_user"),
+        ("quorum-value", "status --host", "quorum user"),
+        ("key-different", "sync check", "db-kek"),
+        ("client-ca", "client check", "app1"),
+    ],
+)
+def test_what_one_door_found_is_shown_until_it_is_seen_to_be_gone(fault: str, door: str, name: str) -> None:
+    world, repaired = healthy(), healthy()
+    FAULTS[fault](world)
+    assert ask(world, *door.split()).code == 1
+    repaired.history = world.history
+    repaired.clock.sleep(7200)
+    assert ask(repaired, "sync", "check", "--via", "control").code == 0
+    for words in (["status"], ["user", "list"] if door == "client check" else ["client", "check"]):
+        assert name in ask(repaired, *words, "-o", "json").out.partition("found 2 h ago: ")[2]
+    assert [ask(repaired, *words.split()).code for words in ("status", door, "status")] == [1, 0, 0]
+
+
+def test_status_does_not_pass_over_a_damaged_journal() -> None:
+    world = healthy()
+    world.journal.damaged = lambda: (3,)
+    ran = ask(world, "status", "-o", "json")
+    assert (ran.code, named(ran)) == (6, {"journal"})
 
 
 def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path) -> None:
@@ -134,6 +163,7 @@ def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path)
     if code == 3:
         assert "hsmctl_place_read" in file.read_text()
         return
+    assert 'subject="users"' in file.read_text()
     levels = [line for line in file.read_text().splitlines() if line.startswith("hsmctl_cluster_level{")]
     assert [line.endswith(" 0.0") for line in levels] == [code == 0]
     facade = world.hsmctl(world.context)

@@ -89,7 +89,7 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     assert (ran.code, "2 h  last sync check: not in sync: 1 finding: user crypto_user: missing" in ran.out) == (1, True)
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
-    assert (ran.code, "not asked" in ran.out) == (ExitCode.NO, False)
+    assert (ran.code, "not asked: values and attributes of keys" in ran.out) == (ExitCode.NO, True)
 
 
 def _metrics(here: World) -> str:

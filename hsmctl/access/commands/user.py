@@ -238,6 +238,7 @@ def _lines(found: UserList, page: Page) -> Iterator[str]:
     )
     yield from table(columns, found.users, wide=page.wide, width=page.width)
     yield f"reported by {found.host}, connected to {connected_hsms(found.connected, found.active)}"
+    yield "not asked: keys, quorum values and trust anchors"
     if found.sync_check:
         yield found.sync_check
 

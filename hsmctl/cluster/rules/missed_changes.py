@@ -6,6 +6,8 @@ entry can also be lost or late, so the result is only inferred, and an HSM with 
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -42,10 +44,11 @@ def missed(logs: Mapping[str, Sequence[AuditEntry]]) -> tuple[MissedChange, ...]
 
 def _missed(logs: Mapping[str, Sequence[AuditEntry]]) -> Iterator[MissedChange]:
     begun = {hsm_id: min(each.at for each in entries) for hsm_id, entries in logs.items()}
+    times = {hsm_id: _times_of_writes(entries) for hsm_id, entries in logs.items()}
     told: set[tuple[str, str, str]] = set()
     for hsm_id, entries in logs.items():
         for entry in filter(_is_write, entries):
-            have = {other for other, theirs in logs.items() if any(_same(entry, each) for each in theirs)}
+            have = {other for other, theirs in times.items() if _near(entry.at, theirs[entry.opcode, entry.user])}
             for other in logs.keys() - have:
                 # An HSM without an earlier entry may be newer than the change: it started with a copy of the users.
                 if begun[other] < entry.at and (other, entry.opcode, entry.user) not in told and hsm_id == min(have):
@@ -59,7 +62,13 @@ def _is_write(entry: AuditEntry) -> bool:
     return entry.opcode in WRITES and entry.code == SUCCESS
 
 
-def _same(one: AuditEntry, other: AuditEntry) -> bool:
-    return (one.opcode, one.user, one.code) == (other.opcode, other.user, other.code) and abs(
-        one.at - other.at
-    ) <= TOGETHER
+def _times_of_writes(entries: Sequence[AuditEntry]) -> Mapping[tuple[str, str], list[datetime]]:
+    """The sorted times of the changes, by opcode and user."""
+    times = defaultdict(list)
+    for entry in sorted(filter(_is_write, entries), key=lambda each: each.at):
+        times[entry.opcode, entry.user].append(entry.at)
+    return times
+
+
+def _near(moment: datetime, times: Sequence[datetime]) -> bool:
+    return bisect_left(times, moment - TOGETHER) < bisect_right(times, moment + TOGETHER)

@@ -95,10 +95,11 @@ class StatusShown:
     unread: tuple[UnreadRegionRow, ...]
     """Regions that could not be listed."""
     not_asked: str | None = None
-    """What this run did not ask, and what asks it; null if it asked everything."""
+    """What this run did not ask, and what asks it; null without a cluster."""
 
 
 _NOT_ASKED = "not asked: users, quorum and trust anchors on client hosts; --host asks"
+_KEYS_NOT_ASKED = "not asked: values and attributes of keys; hsmctl sync check asks"
 
 
 def document(surveyed: Sequence[RegionStatus], *, host: bool) -> StatusShown:
@@ -124,7 +125,7 @@ def document(surveyed: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         counts=counts,
         clusters=tuple(_row(region, one) for region, one in rows),
         unread=unread,
-        not_asked=None if host or not rows else _NOT_ASKED,
+        not_asked=(_KEYS_NOT_ASKED if host else _NOT_ASKED) if rows else None,
     )
 
 

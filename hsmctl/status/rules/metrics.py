@@ -83,6 +83,7 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         _family("hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _levels(collected.places)),
         _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsms(collected.places)),
         _family("hsmctl_finding_level", f"A finding about a cluster: {_SCALE}.", _findings(collected.places)),
+        _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(collected.places)),
         _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _causes(collected.places)),
     )
     figures = (_family(name, says, _figures(collected.places, topic)) for topic, (name, says) in _FIGURES.items())
@@ -128,6 +129,12 @@ def _read(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], 
 def _levels(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
     for labels, standing in _clusters(places):
         yield labels, LEVELS[standing.severity]
+
+
+def _not_asked(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
+    for labels, standing in _clusters(places):
+        for subject in standing.not_asked:
+            yield {**labels, "subject": subject}, 1
 
 
 def _hsms(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:

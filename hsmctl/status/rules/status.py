@@ -33,6 +33,7 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.known_problems import KEYS, POLICIES, USERS
 
 T = TypeVar("T")
 
@@ -46,6 +47,8 @@ class ClusterStatus:
     """Worst first."""
     errors: tuple[HsmctlError, ...] = ()
     """Why facts are unknown."""
+    not_asked: tuple[str, ...] = ()
+    """The subjects that were counted at most, and not read through a client host."""
     facts: Facts | None = None
     """What the findings were made from."""
 
@@ -95,7 +98,9 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
     ]
     order = list(StatusSeverity)
     ranked = tuple(sorted(dict.fromkeys(found), key=lambda each: order.index(each.severity)))
-    return ClusterStatus(cluster=facts.cluster, findings=ranked, errors=_errors(facts), facts=facts)
+    return ClusterStatus(
+        cluster=facts.cluster, findings=ranked, errors=_errors(facts), not_asked=_not_asked(facts), facts=facts
+    )
 
 
 def worst_first(standings: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
@@ -131,6 +136,11 @@ def _findings_from(
             about=about,
             way_out=error.hint,
         )
+
+
+def _not_asked(facts: Facts) -> tuple[str, ...]:
+    read = isinstance(facts.coverage, Ok) and facts.coverage.value.evidence.users is not None
+    return (KEYS,) if read else (KEYS, USERS, POLICIES)
 
 
 def _errors(facts: Facts) -> tuple[HsmctlError, ...]:
