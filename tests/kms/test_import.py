@@ -82,7 +82,7 @@ def test_what_kms_cannot_import_is_refused_before_a_kms_key_exists(world, token)
         ("kept --expires never", 5, "it is not extractable"),
         ("kept --expires 366d", 2, "within the next 365 days"),
         ("kept --expires 2020-01-01", 2, "within the next 365 days"),
-        ("kept --expires never --for sign", 2, "--for encrypt"),
+        ("kept --expires never --for sign", 2, "--for data"),
     ):
         assert says in world.run(f"kms key import --from {words}", code).err
     assert world.client.list_keys()["Keys"] == []

@@ -13,17 +13,17 @@ from hsmctl.token.rules.key import Key
 
 LONGEST_LIFE = timedelta(days=365)
 USAGES: Mapping[str, tuple[str, str]] = {
-    "encrypt": (ENCRYPTION, "decrypt"),
+    "data": (ENCRYPTION, "decrypt"),
     "sign": ("SIGN_VERIFY", "sign"),
-    "mac": ("GENERATE_VERIFY_MAC", "sign"),
-    "derive": ("KEY_AGREEMENT", "derive"),
+    "hmac": ("GENERATE_VERIFY_MAC", "sign"),
+    "agree": ("KEY_AGREEMENT", "derive"),
 }
 """The KeyUsage of each purpose, and the attribute that permits it on the token."""
 _SPECS: Mapping[str, tuple[str, tuple[str, ...]]] = {
-    "AES-256": (SYMMETRIC, ("encrypt",)),
-    **{f"GENERIC-{bits}": (f"HMAC_{bits}", ("mac",)) for bits in (224, 256, 384, 512)},
-    **{f"RSA-{bits}": (f"RSA_{bits}", ("sign", "encrypt")) for bits in (2048, 3072, 4096)},
-    **{f"EC P-{bits}": (f"ECC_NIST_P{bits}", ("sign", "derive")) for bits in (256, 384, 521)},
+    "AES-256": (SYMMETRIC, ("data",)),
+    **{f"GENERIC-{bits}": (f"HMAC_{bits}", ("hmac",)) for bits in (224, 256, 384, 512)},
+    **{f"RSA-{bits}": (f"RSA_{bits}", ("sign", "data")) for bits in (2048, 3072, 4096)},
+    **{f"EC P-{bits}": (f"ECC_NIST_P{bits}", ("sign", "agree")) for bits in (256, 384, 521)},
     "EC secp256k1": ("ECC_SECG_P256K1", ("sign",)),
 }
 """The KeySpec and the possible purposes, by the algorithm of a token's key."""
