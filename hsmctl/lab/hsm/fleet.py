@@ -284,6 +284,8 @@ class Fleet:
             if self._hsms.get(hsm.place.hsm_id) is hsm:
                 hsm.stop()
                 self.replicator.in_order(partial(self._move_folder, hsm)).result()
+        # Not in the thread of replication: this asks the service, which can be waiting there for a backup.
+        self.on_change(None)
 
     def _move_folder(self, hsm: ManagedHsm) -> None:
         hsm_id = hsm.place.hsm_id
@@ -293,7 +295,6 @@ class Fleet:
             del self._hsms[hsm_id]
         self.replicator.forget(hsm_id)
         self._effects.remove_faults(hsm_id)
-        self.on_change(None)
 
     def _activated(self, place: HsmPlace) -> None:
         # The service then backs up this HSM, so the thread that reads the HSM's answers must not wait here.
