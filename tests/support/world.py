@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import lru_cache
 from pathlib import Path
+from types import SimpleNamespace
 
 import certificates
 from backup_world import FakeBackups
@@ -161,6 +162,10 @@ class FakeHardware:
         return ("the AWS chain verifies", "the manufacturer chain verifies")
 
 
+_KMS_WITHOUT_KEYS = SimpleNamespace(keys=SimpleNamespace(ids=list, aliases=dict, describe=None), network=None)
+"""tests/support/kms_world.py has a whole KMS."""
+
+
 @lru_cache
 def customer_ca() -> str:
     """The customer CA's certificate, PEM; created once for all tests."""
@@ -226,6 +231,7 @@ class World:
         vars(ports).update(recovery_account=self.recovery, drill_hosts=self.recovery)
         vars(ports).update(papers=WordPapers(), ceremonies=self.ceremonies)
         vars(ports).update(network=self.network, network_cache=NoCache())
+        vars(ports).update(kms=_KMS_WITHOUT_KEYS)
         return ports
 
 
