@@ -40,6 +40,12 @@ def test_a_manifest_needs_its_signer_its_user_and_its_bytes(tmp_path):
     assert "it was changed" in elsewhere.run(*words).err
 
 
+def test_a_copy_replaces_an_earlier_one_and_never_the_signing_key(tmp_path):
+    world = DrillWorld(tmp_path)
+    assert [world.sign("--out", tmp_path / name).code for name in ("copy", "copy", "key.pem", "key")] == [0, 0, 2, 2]
+    assert "PRIVATE KEY" in (tmp_path / "key.pem").read_text()
+
+
 def test_the_last_manifest_before_the_backup_is_chosen(tmp_path):
     world = DrillWorld(tmp_path)
     first = world.sign("-o", "name").out.strip()

@@ -19,6 +19,7 @@ from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
 from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry
 
 _FORMAT = "hsmctl/manifest@1"
+_HEAD_BYTES = 64
 _HINT = "give a file of hsmctl recovery manifest, with its .sig and .pem beside it"
 
 
@@ -64,13 +65,22 @@ class SignedManifest:
         """Write the three files, the manifest last.
 
         Raises:
-            UsageError: they cannot be written.
+            UsageError: they cannot be written, or would replace other files than those of a manifest.
         """
+        files = {Path(f"{file}.sig"): self.signature, Path(f"{file}.pem"): self.public_key.encode(), file: self.data}
         try:
-            for suffix, data in ((".sig", self.signature), (".pem", self.public_key.encode()), ("", self.data)):
-                write_atomically(Path(f"{file}{suffix}"), data, 0o600)
+            _check_replaceable(file, _FORMAT)
+            _check_replaceable(Path(f"{file}.pem"), "BEGIN PUBLIC KEY")
+            for path, data in files.items():
+                write_atomically(path, data, 0o600)
         except OSError as error:
             raise UsageError(str(file), error.strerror or str(error), "choose a file that you can write") from error
+
+
+def _check_replaceable(file: Path, mark: str) -> None:
+    """`--sign audit.pem --out audit` must not replace the private key."""
+    if file.exists() and not (file.is_file() and mark.encode() in _read(file)[:_HEAD_BYTES]):
+        raise UsageError(str(file), "it exists and is not part of a manifest", "choose another name for --out")
 
 
 def read_manifest(file: Path, digest: str) -> Manifest:
