@@ -109,4 +109,4 @@ def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> Rec
     if names := tuple(name for name, each in sorted(ready.items()) if isinstance(each, Ok) and each.value):
         return RecoveryFinding(topic, OK, f"{what}: {some(names)}", "", names)
     failed = (unread(topic, each) for each in ready.values() if isinstance(each, Failed))
-    return next(failed, RecoveryFinding(topic, WARN, f"none of the context is {what}", fix))
+    return next(failed, RecoveryFinding(topic, WARN, f"no client of the context is {what}", fix))
