@@ -21,6 +21,7 @@ _PLACES = {
     "initialization": "ceremony",
     "timeline": "timeline",
     "posture": "posture",
+    "recovery": "recovery",
     "operation": "operation",
     "lab": "lab",
     "log": "log",

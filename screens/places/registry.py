@@ -67,6 +67,10 @@ def _of_cluster(noun: str, survey: ContextSession, cluster: Cluster) -> PlaceScr
             from hsmctl.screens.places.posture import PostureScreen
 
             return PostureScreen(survey, cluster)
+        case "recovery":
+            from hsmctl.screens.places.recovery import RecoveryScreen
+
+            return RecoveryScreen(survey, cluster)
         case "user":
             from hsmctl.screens.places.user import UserScreen
 

@@ -56,6 +56,13 @@ POSTURE = UiCommand(
     noun=True,
     takes=ArgumentKind.CLUSTER,
 )
+RECOVERY = UiCommand(
+    name="recovery",
+    help="show drills, capacity, and what the loss of a zone would mean",
+    key="R",
+    noun=True,
+    takes=ArgumentKind.CLUSTER,
+)
 LAB = UiCommand(name="lab", help="show the lab; inject faults, play scenarios", key="L", noun=True, available=in_lab)
 LOG = UiCommand(name="log", help="show the journal of this machine", key="l", noun=True)
 ATTENTION = UiCommand(
@@ -83,6 +90,7 @@ NOUNS = (
     CEREMONY,
     TIMELINE,
     POSTURE,
+    RECOVERY,
     OPERATION,
     LAB,
     LOG,

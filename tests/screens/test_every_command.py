@@ -67,6 +67,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "ceremony": ("", "▸ ceremony"),
     "timeline": ("", "▸ timeline"),
     "posture": ("", "▸ posture"),
+    "recovery": ("", "▸ recovery"),
     "operation": ("", "▸ operation"),
     "lab": ("", "▸ lab"),
     "log": ("", "▸ log"),
@@ -133,6 +134,12 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "alarms": ("", "alarms only"),
     },
     "posture": {},
+    "recovery": {
+        "manifest": ("", "─ recovery manifest ─"),
+        "drill": ("", "─ backup drill ─"),
+        "what_if": ("", "─ cluster what-if ─"),
+        "clean_drill": ("", "─ recovery clean ─"),
+    },
     "attention": {},
     "overview": {},
     "hsm": {

@@ -61,7 +61,9 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
     reached = [hsm for hsm in left if hsm.hsm_id not in place.blocked]
     sure = [hsm for hsm in reached if hsm.hsm_id not in place.unknown]
     if zone and place.zone == zone:
-        yield RecoveryFinding(topic, WARN, f"it is in {zone} and is lost with it", "run the application in a second zone too")
+        yield RecoveryFinding(
+            topic, WARN, f"it is in {zone} and is lost with it", "run the application in a second zone too"
+        )
     elif stopped := _stopped(client.name, entries, reached):
         yield RecoveryFinding(topic, BAD, *stopped)
     elif gap:
