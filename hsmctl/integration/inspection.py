@@ -51,8 +51,9 @@ class IntegrationInspection:
     def findings(self) -> Iterator[IntegrationFinding]:
         """Causes first, then what follows from them."""
         one, around = self.one, Surroundings(self.services, self.host, self.one)
-        login, files = list(self._login()), host_checks.file_findings(one, self._parts, self._files)
-        yield from (*login, *files, *host_checks.rights_findings(one, self._parts, self._files))
+        files = [*self._login(), *host_checks.file_findings(one, self._parts, self._files)]
+        files += host_checks.rights_findings(one, self._parts, self._files)
+        yield from files
         yield from _or_unread("access", lambda: self._access(around.needed_files()))
         yield from around.findings()
         if one.product is Product.ORACLE:
@@ -62,7 +63,7 @@ class IntegrationInspection:
             yield from _or_unread(
                 "key", lambda: (self._master_keys if one.product is Product.ORACLE else self._keys)(hsm)
             )
-        yield from self._tests(safe=worst((*login, *files)) is IntegrationLevel.OK)
+        yield from self._tests(safe=worst(files) is IntegrationLevel.OK)
         if one.unit:
             yield host_checks.service_finding(one, self.service)
         if one.product in SERVERS:
@@ -138,10 +139,10 @@ class IntegrationInspection:
         yield key_checks.certificate_finding(self.one, key, installed, public_key, self.services.clock.now())
 
     def _tests(self, *, safe: bool) -> Iterator[IntegrationFinding]:
-        """Whether the service would start again. The tests log in, so they run only with a PIN that was accepted."""
+        """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""
         tests, what = list(configuration_tests(self.one)), "next start"
         if tests and not safe:
-            yield unknown(what, "not tested, because the test could log in with a wrong PIN")
+            yield unknown(what, "not tested while the PIN, a file or its rights are in doubt")
         elif tests:
             try:
                 for test in tests:

@@ -27,7 +27,9 @@ folder() { openssl version "$1" | cut -d'"' -f2; }
 echo "openssl $(openssl version | cut -d' ' -f2)"
 file=$(folder -d)/openssl.cnf
 [ -f "$file" ] && echo "openssl_file $file"
-sed -n '/^\s*\[/q; s/^\s*openssl_conf\s*=\s*\(\w*\).*/openssl_section \1/p' "$file"
+# The file can include others, so OpenSSL itself is asked for the value.
+printf '.include %s\n[default]\nasn1 = UTF8:$openssl_conf\n' "$file" | openssl asn1parse -genconf /dev/stdin |
+  sed -n 's/.*:/openssl_section /p'
 haproxy -v | sed -n '1s/.*version \(\S*\).*/haproxy \1/p'
 java=$(readlink -f "$(command -v keytool)")
 sed -n 's/^security\.provider\.\([0-9]*\) *=.*/provider \1/p' "${java%/bin/keytool}/conf/security/java.security"

@@ -29,7 +29,7 @@ def openssl_parts(integration: Integration, references: Mapping[str, str]) -> It
     derived = integration.library not in BY_REFERENCE
     for key in integration.keys if integration.library is not HsmLibrary.PKCS11_ENGINE else ():
         content = _uri_pem(_uri(integration, key)) if derived else references.get(key.kind, "")
-        if integration.product is Product.HAPROXY and not derived:
+        if integration.product is Product.HAPROXY:
             content = key.certificate + content
         path = key_source(integration, key)
         yield OwnFile(path=path, topic="key reference", content=content, mode=0o400, derived=derived)
@@ -39,9 +39,6 @@ def key_source(integration: Integration, key: ServiceKey) -> str:
     """What the server gets instead of a key file."""
     if integration.library is HsmLibrary.PKCS11_ENGINE:
         return f"{_uri(integration, key)}?pin-source=file:{integration.path('pin')}"
-    if integration.library is HsmLibrary.PKCS11_PROVIDER and integration.product is Product.HAPROXY:
-        # The provider finds no URI behind a certificate. HAProxy then reads the file of the same name with .key.
-        return integration.path(f"{key.kind}.crt.key")
     return integration.path(f"{key.kind}-reference.pem")
 
 

@@ -121,7 +121,7 @@ def _apache_site(integration: Integration) -> str:
 
 def _haproxy(integration: Integration) -> str:
     providers = _section("global", "ssl-provider default", "ssl-provider cloudhsm")
-    certificates = " ".join(f"crt {key_source(integration, key).removesuffix('.key')}" for key in integration.keys)
+    certificates = " ".join(f"crt {key_source(integration, key)}" for key in integration.keys)
     proxy = (
         "option forwardfor",
         "http-request set-header X-Forwarded-Proto https",
