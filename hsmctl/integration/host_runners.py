@@ -105,7 +105,7 @@ class ServiceHostStep:
     def _take_back(self) -> str:
         """Put back the files and the state of the service; returns what the operator must know."""
         change, one = self.change, self.change.integration
-        self.host.files.restore(change.paths, change.saved)
+        self._restore_files()
         told = "the earlier files are back; correct the cause and run the command again"
         try:
             self._restore_token()
@@ -115,6 +115,15 @@ class ServiceHostStep:
             told = f"the earlier files are back, but the service may be down: {error}"
         self._discard(change.before)
         return told
+
+    def _restore_files(self) -> None:
+        """A new PIN of the same user stays: with the earlier one the service would lock that user."""
+        before, one, files = self.change.before, self.change.integration, self.host.files
+        pin = files.read([one.path("pin")]).get(one.path("pin"))
+        files.restore(self.change.paths, self.change.saved)
+        if pin and before and len({(each.cluster_id or each.token, each.crypto_user) for each in (before, one)}) == 1:
+            with_pin = [part for part in parts_of(before, pin.content) if part not in parts_of(before)]
+            files.write(file_changes(one.name, (), with_pin, files.read(self.change.paths)))
 
     def _restore_token(self) -> None:
         """Put back the certificates that the plan replaced on the token."""

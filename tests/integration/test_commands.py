@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 import pytest
 from service_world import AWS_MODULE, BARE, ServiceWorld
 from softhsm_token import PASSWORD, USER
-from world import CLUSTER, HSMS
+from world import HSMS
 
 from hsmctl.integration.rules.host import HostFile, ServiceProcess
 
@@ -42,11 +42,14 @@ def test_a_product_goes_from_bare_to_a_clean_check_and_back(world, product) -> N
     assert world.problems() == {}
     world.do(REMOVE)
     assert world.host.files == BARE
-    world.do("key show web-ec")
+    world.do("key show 'pkcs11:object=web-ec;type=private'")
 
 
 def test_the_pin_is_only_in_files_that_one_user_can_read(world) -> None:
-    said = [world.do(f"integration {line} -o json") for line in (f"plan {SITE} tomcat", f"apply {SITE} tomcat", "list", "show web", "check")]
+    said = [
+        world.do(f"integration {line} -o json")
+        for line in (f"plan {SITE} tomcat", f"apply {SITE} tomcat", "list", "show web", "check")
+    ]
     assert PASSWORD not in f"{said}{world.journal.written}"
     assert {file.mode for file in world.host.files.values() if PASSWORD in file.content} == {0o400}
     connector = ElementTree.fromstring(world.host.files["/etc/tomcat10/server.xml"].content).find("Service/Connector")
@@ -66,6 +69,15 @@ def test_a_failure_puts_the_earlier_files_back_and_closes_the_operation(world, r
     assert "the earlier files are back" in world.do(APPLY, 5).err
     assert (world.host.files, world.host.ran.count("systemctl restart nginx")) == (BARE, restarts)
     assert not world.do("operation list -o name").out
+
+
+def test_a_failure_does_not_bring_back_a_pin_that_would_lock_the_user(world) -> None:
+    world.do(APPLY)
+    good = dict(world.host.files)
+    world.host.files[f"{WEB}/pin"] = HostFile(f"{USER}:before the change", 0o400)
+    world.host.refuses = "handshake"
+    world.do("integration apply web --listen 8443", 5)
+    assert world.host.files == good
 
 
 @pytest.mark.parametrize("connections", range(1, 7))
@@ -98,7 +110,12 @@ def test_a_request_goes_out_and_only_its_own_certificate_comes_in(world) -> None
 @pytest.mark.parametrize(
     ("path", "change", "what", "words"),
     [
-        ("/etc/systemd/system/nginx.service.d/hsmctl-web.conf", {"content": ""}, "environment", "without the variables"),
+        (
+            "/etc/systemd/system/nginx.service.d/hsmctl-web.conf",
+            {"content": ""},
+            "environment",
+            "without the variables",
+        ),
         ("/etc/nginx/nginx.conf", {"content": "user www-data;\n"}, "configuration", "from its workers"),
         (f"{WEB}/openssl.cnf", {"content": ""}, "OpenSSL", "does not load the library"),
         (f"{WEB}/pin", {"content": f"{USER}:{PASSWORD}\n"}, "PIN", "is not the PIN"),
@@ -189,7 +206,7 @@ def test_the_master_key_of_oracle_is_followed_from_its_creation_to_its_loss(worl
     world.host.files[AWS_MODULE] = HostFile("5.19")
     found = {what: says.partition(":")[0] for what, says in world.problems().items()}
     assert found == {"coverage": "unknown", "backup": "unknown", "library copy": "bad"}
-    for deletion in (f"key delete {MASTER_KEY}", f"cluster delete {CLUSTER}", f"user delete {USER}"):
+    for deletion in (f"key delete {MASTER_KEY}", "backup delete backup-q2w3e4r5t6y", f"user delete {USER}"):
         assert "can never be decrypted" in world.run(*deletion.split(), "--dry-run").out, deletion
     objects = world.real["alpha"].objects
     objects.destroy(*objects.find({"label": MASTER_KEY.encode()}))

@@ -60,13 +60,17 @@ def test_the_limits_of_connections_and_sessions(limits, others, levels) -> None:
     assert [each.level for each in limit_findings(ServiceState(limits=limits), others)] == levels
 
 
-@pytest.mark.parametrize(("state", "hours", "level"), [("READY", 1, "ok"), ("READY", -1, "unknown"), ("DELETED", 1, "bad")])
+@pytest.mark.parametrize(
+    ("state", "hours", "level"), [("READY", 1, "ok"), ("READY", -1, "unknown"), ("DELETED", 1, "bad")]
+)
 def test_only_a_later_backup_counts_for_a_master_key(state, hours, level) -> None:
-    backup = Backup(backup_id="backup-a", state=BackupState(state), created=NOW + timedelta(hours=hours))
+    backup = Backup(backup_id="backup-a", state=BackupState[state], created=NOW + timedelta(hours=hours))
     assert backup_finding(NOW, [backup]).level == level
 
 
-@pytest.mark.parametrize("change", [{"format": 2}, {"name": "../x"}, {"listen": 443}, {"keys": [{}]}, {"product": "iis"}])
+@pytest.mark.parametrize(
+    "change", [{"format": 2}, {"name": "../x"}, {"listen": 443}, {"keys": [{}]}, {"product": "iis"}]
+)
 def test_a_damaged_or_newer_record_is_refused_and_a_new_member_is_not(change) -> None:
     record = json.loads(record_of(WEB))
     assert parse_record(json.dumps(record | {"later": 1})) == WEB

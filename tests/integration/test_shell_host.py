@@ -69,7 +69,9 @@ def test_a_key_file_is_found_and_a_reference_to_the_same_key_is_not(tmp_path) ->
 
 
 def test_limits_are_read_without_comments(tmp_path) -> None:
-    (tmp_path / "a.conf").write_text("worker_processes 12;\n# worker_processes 999;\n  ServerLimit\t9\nServerLimit 16\n")
+    (tmp_path / "a.conf").write_text(
+        "worker_processes 12;\n# worker_processes 999;\n  ServerLimit\t9\nServerLimit 16\n"
+    )
     (tmp_path / "server.xml").write_text('<!--\n<A maxThreads="999"/>\n--><B\n maxThreads="300"/>')
     state = HOST.service(Integration(name="a", host="local", product=Product.TOMCAT, unit="none", home=str(tmp_path)))
     assert (state.processes, state.limits) == ((), {"worker_processes": 12, "serverlimit": 16, "maxthreads": 300})

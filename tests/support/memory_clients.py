@@ -207,6 +207,9 @@ class MemorySession:
         found = tuple(key for key in self._cluster.keys if all(key.attributes.get(k) == v for k, v in wanted))
         return found, len(found)
 
+    def reference_pem(self, reference: str) -> str:
+        return f"a reference to {reference}\n"
+
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         kept = {"true": True, "false": False}.get(value, value)
 
@@ -337,7 +340,7 @@ class HangingConsoles(MemoryConsoles):
 
 @dataclass
 class MemoryClients:
-    """Client hosts with two components each, configured by addresses."""
+    """Client hosts whose components are configured by addresses."""
 
     hosts: dict[str, tuple[str, ...]]
     """The configured addresses by host."""
@@ -353,6 +356,7 @@ class MemoryClients:
     shown: dict[str, str] = field(default_factory=dict)
     """The configured path of the client certificate of each host."""
     skew: timedelta = timedelta()
+    components: tuple[str, ...] = ("cli", "pkcs11")
 
     def names(self) -> tuple[str, ...]:
         return tuple(self.hosts)
@@ -373,7 +377,7 @@ class MemoryClients:
                 mode=self.mode,
                 configuration=ClientConfiguration(clusters=(entry,), retry_mode=self.retry),
             )
-            for name in ("cli", "pkcs11")
+            for name in self.components
         )
         return ClientState(host=host, components=components, ca_files={"/ca": self.ca}, time=self.now() + self.skew)
 

@@ -76,7 +76,9 @@ class MemoryServiceHost:
     """The interfaces `ServiceHosts` and `ServiceHost`: one host, whose server reads its certificates when it starts."""
 
     files: MemoryFiles = field(default_factory=lambda: MemoryFiles(BARE))
-    state: ServiceState = field(default_factory=lambda: ServiceState(known=True, processes=(ServiceProcess(1, has_module=False),)))
+    state: ServiceState = field(
+        default_factory=lambda: ServiceState(known=True, processes=(ServiceProcess(1, has_module=False),))
+    )
     ran: list[str] = field(default_factory=list)
     refuses: str = ""
     """The command that fails once, or `handshake`."""

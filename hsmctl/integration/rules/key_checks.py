@@ -13,6 +13,7 @@ from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unknown, unread, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.token.rules.key import Identity, Key
+from hsmctl.token.rules.pkcs11_uri import uri_to_type
 from hsmctl.token.rules.replica import Reading
 
 _RENEW = timedelta(days=30)
@@ -83,7 +84,7 @@ def signing_finding(key: Key) -> IntegrationFinding:
         "create another key with hsmctl key generate, and apply it with --key",
     )
     if "sign" not in key.attributes | key.unknown:
-        return bad(what, f"{name} may not sign", f"hsmctl key set {shell_word(name)} sign=true")
+        return bad(what, f"{name} may not sign", f"hsmctl key set {shell_word(uri_to_type(name))} sign=true")
     if "extractable" in key.attributes:
         return warn(what, f"{name} can be exported with the PIN that is on the host", fix)
     if not {"local", "never_extractable"} <= key.attributes:
