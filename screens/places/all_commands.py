@@ -20,6 +20,7 @@ _PLACES = {
     "user": "user",
     "initialization": "ceremony",
     "timeline": "timeline",
+    "kms": "kms",
     "posture": "posture",
     "recovery": "recovery",
     "operation": "operation",

@@ -25,6 +25,10 @@ def _of_estate(noun: str, survey: ContextSession) -> PlaceScreen | None:
             from hsmctl.screens.places.operation import OperationScreen
 
             return OperationScreen(survey)
+        case "kms":
+            from hsmctl.screens.places.kms import KmsScreen
+
+            return KmsScreen(survey)
         case "lab":
             from hsmctl.screens.places.lab import LabScreen
 

@@ -77,6 +77,7 @@ HSM = UiCommand(
     noun=True,
     takes=ArgumentKind.HSM,
 )
+KMS = UiCommand(name="kms", help="show KMS key stores, their keys, and imported keys", key="M", noun=True)
 NOUNS = (
     FLEET,
     ATTENTION,
@@ -90,6 +91,7 @@ NOUNS = (
     CEREMONY,
     TIMELINE,
     POSTURE,
+    KMS,
     RECOVERY,
     OPERATION,
     LAB,

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hsmctl.screens.places.cluster import FORMS
 from hsmctl.screens.places.key_commands import KEYS
+from hsmctl.screens.places.kms import KMS_FORMS
 from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command_list import COMMON, NOUNS
 from stage import Stage, staged
@@ -66,6 +67,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "user": ("", "▸ users"),
     "ceremony": ("", "▸ ceremony"),
     "timeline": ("", "▸ timeline"),
+    "kms": ("", "▸ kms"),
     "posture": ("", "▸ posture"),
     "recovery": ("", "▸ recovery"),
     "operation": ("", "▸ operation"),
@@ -133,6 +135,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "sessions": ("", "crypto_user"),
         "alarms": ("", "alarms only"),
     },
+    "kms": {each.name: ("", f"─ {' '.join(each.form)} ─") for each in KMS_FORMS},
     "posture": {},
     "recovery": {
         "manifest": ("", "─ recovery manifest ─"),

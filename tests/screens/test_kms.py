@@ -1,0 +1,21 @@
+"""The KMS screen shows why a key store failed, offers its repair, and says what it could not read."""
+
+from kms_world import KmsWorld
+from stage import staged
+
+
+async def test_a_failed_key_store_is_explained_and_its_repair_offered(tmp_path):
+    world = KmsWorld(tmp_path).connected()
+    world.run("kms key create --alias invoices")
+    world.run("kms store disconnect --allow-outage test")
+    world.change_user(failures=5)
+    world.run("kms store connect --allow-failure test", 5)
+    async with staged(world.hsmctl(), (120, 40)) as stage:
+        await stage.press("M")
+        await stage.sees("1 problem in 1 key store", "locked after wrong passwords", "alias/invoices")
+        world.denied.add("ListKeys")
+        await stage.press("r")
+        await stage.sees("kms:ListKeys denied", "USER_LOCKED_OUT")
+        stage.app.survey.arming.arm()
+        await stage.enter("repair_store")
+        await stage.sees("kms store repair orders")
