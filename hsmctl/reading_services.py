@@ -145,6 +145,7 @@ class ReadingServices(Connection):
             identity=self.identity,
             cluster=self._cluster,
             new_id=_new_id,
+            region=lambda: self.aws.plane.region,
             guard=self.check_may_write,
         )
 

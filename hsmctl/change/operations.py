@@ -39,6 +39,8 @@ class Operations:
     """Makes operation ids (ULIDs)."""
     guard: Callable[[], str | None]
     """Raises Denied if the context refuses changes; returns the --break-glass reason, for the journal."""
+    region: Callable[[], str] = str
+    """Names the region in which steps run; empty if there is none."""
 
     def apply(self, plan: Plan, playbook: Playbook) -> Iterator[Event]:
         """Start the plan as an operation and run it; yields events.
@@ -69,6 +71,7 @@ class Operations:
         break_glass = self.guard()
         operation = self.find(operation_id)
         caller = self._checked_caller(operation.plan)
+        self._check_region(operation.plan)
         with self.locks.hold(operation.plan.target):
             operation = self.open_one(operation_id)
             if operation.destructive and not confirmed:
@@ -193,6 +196,11 @@ class Operations:
         if self.clock.now() - plan.made_at > CONFIRMATION_LIFE:
             minutes = CONFIRMATION_LIFE.total_seconds() / 60
             raise Conflict(plan.title, f"the plan is older than {minutes:.0f} min", "run the command again")
+
+    def _check_region(self, plan: Plan) -> None:
+        """Refuse to resume in another region, where everything that the plan names would seem to be gone."""
+        if plan.account and plan.region and (here := self.region()) not in ("", plan.region):
+            raise Conflict(plan.title, f"it was started in {plan.region}, not in {here}", f"--region {plan.region}")
 
     def _checked_caller(self, plan: Plan) -> Caller:
         """The AWS caller, who must belong to the plan's account; empty if the plan has no account."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
@@ -30,7 +31,8 @@ class BucketFailed(HsmctlError):
     """The bucket did not answer or refused; the exit code is that of the cause."""
 
     def __init__(self, url: str, cause: HsmctlError) -> None:
-        super().__init__(f"shared state {url}", str(cause), _OFFLINE_HINT if _silent(cause) else cause.hint)
+        why = re.sub(r'(https?://[^/"]+)[^"\s]*', r"\1", str(cause))  # the SDK names the whole request
+        super().__init__(f"shared state {url}", why, _OFFLINE_HINT if _silent(cause) else cause.hint)
         self.exit_code = cause.exit_code
 
 

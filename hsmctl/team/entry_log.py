@@ -99,13 +99,14 @@ class EntryLog:
             found.problems = copied.lost_in(found) | found.problems
             return found
 
-    def replace_copy(self) -> dict[str, str | None]:
+    def replace_copy(self) -> dict[str, str]:
         """Make the copy equal to the bucket; returns the documents that only the old copy had."""
         with self._lock:
             before = self._chain.documents
             self._copy.keep(self._read_all(), instead_of=_EVERY_ENTRY)
             self._loaded = None
-            return {name: text for name, text in before.items() if name not in self._chain.documents}
+            now = self._chain.documents
+            return {name: text for name, text in before.items() if text is not None and now.get(name) is None}
 
     @property
     def _chain(self) -> Chain:

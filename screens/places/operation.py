@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from dataclasses import replace
 from datetime import datetime
 from typing import ClassVar
 
@@ -52,6 +54,7 @@ class OperationScreen(PlaceScreen):
 
     def __init__(self, survey: ContextSession) -> None:
         self._journaled: tuple[Operation, ...] = ()
+        self._elsewhere: dict[str, str] = {}
         self._error: HsmctlError | None = None
         self._at: datetime | None = None
         self.operations: Table[OperationEntry] = Table(self._columns(), lambda line: line.operation_id, id="operations")
@@ -108,11 +111,19 @@ class OperationScreen(PlaceScreen):
     async def read(self) -> None:
         """Read the operations in the background."""
         try:
-            self._journaled, self._error = await call(lambda: self.survey.hsmctl.operations.all()), None
+            (self._journaled, self._elsewhere), self._error = await call(self._operations), None
             self._at = self.survey.hsmctl.clock.now()
         except HsmctlError as error:
             self._error = error
         self.show()
+
+    def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
+        """All operations, and by id where those run that this process does not run."""
+        service = self.survey.hsmctl.operations
+        found = service.all()
+        return found, {
+            each.operation_id: service.running_by(each) for each in found if service.holder(each) != os.getpid()
+        }
 
     def describe(self, width: int) -> Description | None:
         """The operation's plan, or its error."""
@@ -164,6 +175,7 @@ class OperationScreen(PlaceScreen):
         # All contexts share the journal: skip operations of other accounts.
         ours = [each for each in journaled.values() if not account or each.plan.account in ("", account)]
         lines += [OperationEntry(operation_id=each.operation_id, plan=each.plan, journaled=each) for each in ours]
+        lines = [replace(line, elsewhere=self._elsewhere.get(line.operation_id, "")) for line in lines]
         return sorted(lines, key=lambda line: (not line.running, not line.interrupted, -_seconds(line.began)))
 
     def _detail(self, room: Size) -> list[Spans]:

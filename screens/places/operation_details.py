@@ -25,6 +25,8 @@ class OperationEntry:
     plan: Plan
     run: RunningChange | None = None
     journaled: Operation | None = None
+    elsewhere: str = ""
+    """Where another process is running it."""
 
     @property
     def known_as(self) -> str:
@@ -33,12 +35,12 @@ class OperationEntry:
 
     @property
     def running(self) -> bool:
-        """Whether it is running here."""
-        return self.run is not None and self.run.running
+        """Whether it is running."""
+        return bool(self.elsewhere) or (self.run is not None and self.run.running)
 
     @property
     def interrupted(self) -> bool:
-        """Whether it was interrupted: not finished, and not running here."""
+        """Whether it was interrupted: not finished, and not running."""
         return not self.running and self.journaled is not None and self.journaled.state is OperationState.OPEN
 
     @property
@@ -89,7 +91,9 @@ class OperationEntry:
 def state_lines(line: OperationEntry, *, armed: bool, width: int) -> Iterator[Spans]:
     """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
     reason = line.journaled.reason if line.journaled else ""
-    if line.error:
+    if line.elsewhere:
+        yield from note_lines(sign(Mark.PENDING), f"running {line.elsewhere}", width)
+    elif line.error:
         yield from note_lines(sign(Mark.BAD), line.error, width)
     elif line.interrupted:
         yield from note_lines(

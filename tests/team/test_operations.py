@@ -1,6 +1,7 @@
 """One writer for each cluster, and operations that another machine finishes."""
 
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from itertools import count
 
 import pytest
@@ -149,3 +150,11 @@ def test_an_operation_begun_alone_joins_and_can_be_resumed_only_there(team, mach
     assert [each.reason for each in machine("a", lab_context()).operations.all()] == [
         "it continues in s3://acme-ops/hsmctl"
     ]
+
+
+def test_an_operation_is_not_resumed_in_another_region(machine):
+    adding(machine("a"), StepDone).close()
+    second = machine("b")
+    elsewhere, (begun,) = replace(second.operations, region=lambda: "us-west-2"), second.operations.all()
+    with pytest.raises(Conflict, match="not in us-west-2"):
+        next(elsewhere.resume(begun.operation_id, second.playbook("cluster"), confirmed=True))
