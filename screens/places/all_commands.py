@@ -23,6 +23,7 @@ _PLACES = {
     "kms": "kms",
     "posture": "posture",
     "recovery": "recovery",
+    "integration": "integration",
     "operation": "operation",
     "lab": "lab",
     "log": "log",

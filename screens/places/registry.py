@@ -33,6 +33,10 @@ def _of_estate(noun: str, survey: ContextSession) -> PlaceScreen | None:
             from hsmctl.screens.places.lab import LabScreen
 
             return LabScreen(survey)
+        case "integration":
+            from hsmctl.screens.places.integration import IntegrationScreen
+
+            return IntegrationScreen(survey)
         case "log":
             from hsmctl.screens.places.log import LogScreen
 

@@ -63,6 +63,7 @@ RECOVERY = UiCommand(
     noun=True,
     takes=ArgumentKind.CLUSTER,
 )
+INTEGRATION = UiCommand(name="integration", help="check the servers and programs that use keys", key="W", noun=True)
 LAB = UiCommand(name="lab", help="show the lab; inject faults, play scenarios", key="L", noun=True, available=in_lab)
 LOG = UiCommand(name="log", help="show the journal of this machine", key="l", noun=True)
 ATTENTION = UiCommand(
@@ -93,6 +94,7 @@ NOUNS = (
     POSTURE,
     KMS,
     RECOVERY,
+    INTEGRATION,
     OPERATION,
     LAB,
     LOG,

@@ -8,6 +8,7 @@ from xml.etree import ElementTree
 import pytest
 from service_world import AWS_MODULE, BARE, ServiceWorld
 from softhsm_token import PASSWORD, USER
+from stage import staged
 from world import HSMS
 
 from hsmctl.integration.rules.host import HostFile, ServiceProcess
@@ -232,3 +233,14 @@ def test_a_guide_has_the_values_of_the_cluster_and_checks_the_user_and_the_key(w
     assert f"-a {' '.join(world.consoles.cluster.addresses)}" in out
     assert "tls is on 3 of 3 ACTIVE HSMs" in out
     assert "no crypto user vault" in world.do("integration guide vault --crypto-user vault", 1).out
+
+
+async def test_the_place_shows_a_problem_and_plans_its_repair(world) -> None:
+    world.do(APPLY)
+    del world.host.files[f"{WEB}/openssl.cnf"]
+    async with staged(world.hsmctl(folder=world.folder), (120, 40), every=0) as stage:
+        await stage.press("W")
+        await stage.sees("1 error", "openssl.cnf is missing", "fix: hsmctl integration apply web")
+        stage.app.survey.arming.arm()
+        await stage.enter("apply web --host app1")
+        await stage.sees("update web on app1", "restart nginx")

@@ -72,6 +72,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "recovery": ("", "▸ recovery"),
     "operation": ("", "▸ operation"),
     "lab": ("", "▸ lab"),
+    "integration": ("", "▸ integrations"),
     "log": ("", "▸ log"),
 }
 """Commands of every screen, run on the cluster screen."""
@@ -154,6 +155,10 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     },
     "operation": {"resume": ("", "only an interrupted operation"), "abandon": ("", ":abandon REASON")},
     "lab": {"inject": ("", ":inject"), "clear": ("", ":clear"), "play": ("", ":play")},
+    "integration": {
+        **{verb: ("", f"integration {verb}") for verb in ("apply", "plan", "guide")},
+        "remove_integration": ("", "integration remove"),
+    },
     "log": {},
 }
 """The other commands, by screen."""
