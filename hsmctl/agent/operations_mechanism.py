@@ -14,10 +14,14 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.agent.ckr import Refused
 
 if TYPE_CHECKING:
-    from pkcs11 import Mechanism
+    from pkcs11 import Mechanism, Session
 
 _WORD = ctypes.c_ulong
 VENDOR: Mapping[str, int] = {
+    "CLOUDHSM_SP800_108_COUNTER_KDF": 0x80000001,
+    "CLOUDHSM_ML_DSA_KEY_PAIR_GEN": 0x8000001C,
+    "CLOUDHSM_ML_DSA": 0x8000001D,  # UNCONFIRMED: the standard's number with the vendor bit, like its neighbours
+    "CLOUDHSM_EDDSA": 0x80001057,
     "CLOUDHSM_AES_GCM": 0x80001087,
     "CLOUDHSM_AES_KEY_WRAP_NO_PAD": 0x80002109,
     "CLOUDHSM_AES_KEY_WRAP_PKCS5_PAD": 0x8000210A,
@@ -91,7 +95,7 @@ def prepare_mechanism(raw: Mapping[str, Any]) -> Prepared:
 def _prepared(name: str, raw: Mapping[str, Any]) -> Prepared:
     ready = Prepared(mechanism_named(name), None)
     if name.endswith("PSS"):
-        digest, mask = _HASHES[raw["hash"]]
+        digest, mask = _hash_and_mask(raw)
         ready.parameter = bytes((_WORD * 3)(digest, mask, int(raw["salt"])))
     elif name == "RSA_PKCS_OAEP":
         ready.parameter = _oaep(ready, raw)
@@ -133,9 +137,26 @@ def mechanism_named(name: str) -> Mechanism:
     return member
 
 
+def offers(session: Session, name: str) -> bool:
+    """Whether the session's token lists a mechanism."""
+    return int(mechanism_named(name)) in set(map(int, session.token.slot.get_mechanisms()))
+
+
+def prepare_for_token(session: Session, raw: Mapping[str, Any]) -> Prepared:
+    """As `prepare_mechanism`; EdDSA and ML-DSA get CloudHSM's number if the token lists only that."""
+    name = raw.get("name")
+    if name in ("EDDSA", "ML_DSA") and not offers(session, name) and offers(session, f"CLOUDHSM_{name}"):
+        return prepare_mechanism({**raw, "name": f"CLOUDHSM_{name}"})
+    return prepare_mechanism(raw)
+
+
+def _hash_and_mask(raw: Mapping[str, Any]) -> tuple[int, int]:
+    return _HASHES[raw["hash"]][0], _HASHES[raw.get("mgf") or raw["hash"]][1]
+
+
 def _oaep(ready: Prepared, raw: Mapping[str, Any]) -> bytes:
-    """CK_RSA_PKCS_OAEP_PARAMS. CloudHSM requires the same hash for the mask (user guide, PKCS#11 mechanisms)."""
-    digest, mask = _HASHES[raw["hash"]]
+    """CK_RSA_PKCS_OAEP_PARAMS."""
+    digest, mask = _hash_and_mask(raw)
     label = bytes.fromhex(raw.get("label", ""))
     return bytes((_WORD * 5)(digest, mask, 1, _copied(ready, label), len(label)))
 

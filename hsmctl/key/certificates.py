@@ -135,10 +135,6 @@ class KeyCertificates:
 
         return self.door.look(replicas, seconds, look)
 
-    def id_of_key(self, replicas: Sequence[Replica], name: KeyName, imported: Imported, *, seconds: float) -> bytes:
-        """The id of a key, for its certificate; raises Conflict as `of_key` does."""
-        return self.of_key(replicas, name, [imported], seconds=seconds)[0].identity.key_id
-
     def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
         """The certificate for a key; after a renewal, the one that has begun and expires last.
 

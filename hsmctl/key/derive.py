@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.change.ports import Journal
-from hsmctl.key.import_export import KINDS, ImportOptions, check_name_is_free, import_attributes
+from hsmctl.key.import_export import check_name_is_free
+from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
+from hsmctl.key.use_errors import explained_use
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Peer
 from hsmctl.token.rules.key_name import KeyName
@@ -52,9 +54,7 @@ class KeyDerive:
                     f"--peer on {peer.curve}", f"{key.identity} is on {key.curve}", "both keys must use the same curve"
                 )
             how = Mechanism(name="ECDH1_DERIVE", public=peer.point)
-            with explain_unsupported(
-                token, f"{replica.name} does not support ECDH with {peer.curve}", [how.name], DERIVES
-            ):
+            with explained_use(token, "derive", key, how):
                 return token.uses.agree(key, how, peer.size)
 
         return self.door.change(replicas, seconds, work)

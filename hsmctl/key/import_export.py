@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.change.ports import Journal
 from hsmctl.key.import_errors import explain_unsupported_type, missing_attributes_error
-from hsmctl.key.public_half import public_half_beside
+from hsmctl.key.io.pem import binary_of
+from hsmctl.key.key_pairs import KeyPairs
+from hsmctl.key.rules.algorithm_options import check_key_type
+from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
 from hsmctl.key.transport_keys import (
     KeyTransport,
     aes_key_wrap,
@@ -18,19 +21,12 @@ from hsmctl.key.transport_keys import (
     unwrap_key,
     wrapped_file,
 )
+from hsmctl.key.use_errors import explained_use
 from hsmctl.token.ports import KeyFormats, Token, Value
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_purpose import (
-    HALVES,
-    POSSIBLE_USES,
-    Purpose,
-    attributes_for,
-    attributes_of_half,
-    check_extractable,
-)
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
@@ -48,29 +44,8 @@ _NO_PLAINTEXT = frozenset(
     }
 )
 """Return values of tokens that accept no unencrypted secret keys."""
-KINDS: Mapping[int, KeyKind] = {
-    0x00: KeyKind.RSA,
-    0x03: KeyKind.EC,
-    0x10: KeyKind.GENERIC,
-    0x1F: KeyKind.AES,
-    0x40: KeyKind.ED25519,
-    0x41: KeyKind.X25519,
-}
-"""Key type by CKK_*. `_token_key_type` gives the type that a token uses for X25519."""
 _WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
 _UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ImportOptions:
-    """Names and attributes of an imported key."""
-
-    label: bytes
-    key_id: bytes
-    purpose: Purpose | None = None
-    attributes: Mapping[str, bool] | None = None
-    extractable: bool = False
-    allow_duplicate: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,6 +55,7 @@ class KeyMove:
     door: TokenOpener
     journal: Journal
     formats: KeyFormats
+    pairs: KeyPairs
     transport: KeyTransport
     guard: Callable[[], str | None]
 
@@ -93,11 +69,12 @@ class KeyMove:
             Conflict: The label or id is already in use.
             DeviceError: The token refused.
         """
-        template = _template(imported, wanted)
+        template = import_template(imported, wanted)
         break_glass = self.guard()
 
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, imported.object_class)
+            self._check_same_pair(replica, token, imported, wanted)
             self.transport.delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
@@ -122,6 +99,8 @@ class KeyMove:
                 raise UsageError(
                     f"cannot export {key.identity}", "secret keys can only be exported wrapped", "hsmctl key wrap"
                 )
+            if key.identity.object_class is ObjectClass.PRIVATE:
+                return key, self.formats.encoded(self.pairs.public(token, key), encoding)
             return key, self.formats.public(key, token.objects.values(key), encoding)
 
         return self.door.look(replicas, seconds, look)
@@ -139,12 +118,15 @@ class KeyMove:
         def work(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, _UNWRAPS, replica.name)
             wrapping = find_one(token, by, _WRAPS, replica.name)
+            check_key_type(wrapping, mechanism.name)
+            _check_wrappable(key, mechanism)
             fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
             self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             how = by_token_name(token.objects.describe(), mechanism)
             # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
             how = replace(how, iv=new_iv("aes-gcm")[:GCM_IV_BYTES]) if how.name == "AES_GCM" else how
-            return wrapped_file(how, token.uses.wrap(wrapping, key, how))
+            with explained_use(token, "wrap", wrapping, how):
+                return wrapped_file(how, token.uses.wrap(wrapping, key, how))
 
         return self.door.change(replicas, seconds, work)
 
@@ -174,12 +156,15 @@ class KeyMove:
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, object_class)
             unwrapping = find_one(token, by, _UNWRAPS, replica.name)
+            check_key_type(unwrapping, mechanism.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
+            fields["class"] = object_class
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             template = {"class": 4 if secret else 3, "key_type": number, **uses}
-            how, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), data)
+            how, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), binary_of(data))
             try:
-                return unwrap_key(token, unwrapping, wrapped, how, template)
+                with explained_use(token, "unwrap", unwrapping, how):
+                    return unwrap_key(token, unwrapping, wrapped, how, template)
             except DeviceError as error:
                 if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
                     raise
@@ -187,15 +172,32 @@ class KeyMove:
 
         return self.door.change(replicas, seconds, work)
 
-    def _public_half(
-        self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
-    ) -> AbstractContextManager[None]:
-        """Create the public key of a private one that does not show it; without it, nothing could verify."""
-        public = imported.public
-        if public is None or (wanted.allow_duplicate and token.objects.find({"class": 2, "id": wanted.key_id})):
-            return nullcontext()
-        template = _public_template(public, wanted)
-        return public_half_beside(replica, token, template, lambda: self._created(replica, token, public, template))
+    def _check_same_pair(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
+        """Refuse an id that would join a key or certificate to the parts of another key pair."""
+        if not imported.public_key or not wanted.key_id or wanted.allow_duplicate:
+            return
+        for key in token.objects.find({"id": wanted.key_id}):
+            if self.pairs.shown(token, key) not in (b"", imported.public_key):
+                why = f"{replica.name} has the {key.identity.object_class} {key.identity} with it"
+                raise Conflict(
+                    f"id {wanted.key_id.hex()} is taken",
+                    f"{why}, and the file belongs to another private key",
+                    "choose another --id",
+                )
+
+    @contextmanager
+    def _public_half(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> Iterator[None]:
+        """Create the public key of a private one that does not show it, and delete it if the private one is refused."""
+        beside = token.objects.find({"class": 2, "id": wanted.key_id}) if imported.public else ()
+        if imported.public is None or any(self.pairs.shown(token, key) == imported.public_key for key in beside):
+            yield
+            return
+        made = self._created(replica, token, imported.public, public_template(imported.public, wanted))
+        try:
+            yield
+        except (Conflict, DeviceError):
+            token.objects.destroy(made)
+            raise
 
     def _created(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
         template = {**template, **_token_key_type(token, template)}
@@ -229,29 +231,18 @@ _KIND = ("class", "key_type")
 _EDWARDS, _MONTGOMERY = 0x40, 0x41
 
 
+def _check_wrappable(key: Key, mechanism: Mechanism) -> None:
+    """Refuse what AES-KW cannot wrap: SoftHSM would add zeros, and the unwrapped key would be another."""
+    if mechanism.name == "AES_KEY_WRAP" and key.identity.object_class is ObjectClass.SECRET and (key.bits or 0) % 64:
+        why = f"aes-kw takes only multiples of 64 bits, and it has {key.bits}"
+        raise UsageError(f"cannot wrap {key.identity}", why, "--algorithm aes-kwp")
+
+
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:
     """The key type of an X25519 key: Montgomery in PKCS#11 3.0, Edwards in SoftHSM."""
     if template.get("key_type") != _MONTGOMERY or token.objects.describe().offers("EC_MONTGOMERY_KEY_PAIR_GEN"):
         return {}
     return {"key_type": _EDWARDS}
-
-
-def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOptions) -> dict[str, Value]:
-    """The attributes of an imported object: names, uses and whether it is extractable.
-
-    Raises:
-        UsageError: The requested attributes contradict each other, or such an object cannot have them.
-    """
-    half = HALVES[object_class]
-    told = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
-    check_extractable(told, extractable=wanted.extractable)
-    # Forbid uses that are not named: tokens have different defaults, and SoftHSM's permits all uses.
-    uses: dict[str, Value] = dict.fromkeys(POSSIBLE_USES[object_class], False)
-    if object_class is not ObjectClass.PUBLIC:
-        uses |= {"private": True, "sensitive": True, "extractable": wanted.extractable}
-    elif wanted.extractable:
-        raise UsageError("--extractable", "a public key can always be exported", "leave it out")
-    return {**uses, **told, "label": wanted.label, "id": wanted.key_id}
 
 
 def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, object_class: ObjectClass) -> None:
@@ -273,21 +264,3 @@ def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, ob
                     f"{replica.name} has {key.algorithm} {key.identity}",
                     "choose another, or use --allow-duplicate",
                 )
-
-
-def _public_template(public: Imported, wanted: ImportOptions) -> dict[str, Value]:
-    """The public key that comes with an imported private key: the same names, and the matching uses."""
-    uses = attributes_for(KINDS[int(public.template["key_type"])], wanted.purpose)["public"]
-    names: dict[str, Value] = {"label": wanted.label, "id": wanted.key_id}
-    return {**public.template, **dict.fromkeys(POSSIBLE_USES[ObjectClass.PUBLIC], False), **uses, **names}
-
-
-def _template(imported: Imported, wanted: ImportOptions) -> dict[str, Value]:
-    if imported.object_class is ObjectClass.CERTIFICATE:
-        if wanted.purpose or wanted.attributes or wanted.extractable:
-            raise UsageError(
-                "--for, --attr, --extractable", "they do not apply to certificates", "hsmctl key cert import"
-            )
-        return {**imported.template, "label": wanted.label, "id": wanted.key_id}
-    number = imported.template["key_type"]
-    return {**imported.template, **import_attributes(KINDS[int(number)], imported.object_class, wanted)}

@@ -15,6 +15,7 @@ from hsmctl.key.change_plans import KeyChange
 from hsmctl.key.cluster_attributes import KeyAttributes
 from hsmctl.key.copy_plans import KeyCopy
 from hsmctl.key.derive import KeyDerive
+from hsmctl.key.encryption import KeyEncryption
 from hsmctl.key.import_export import KeyMove
 from hsmctl.key.issuer import CertificateIssuer
 from hsmctl.key.key_pairs import KeyPairs
@@ -38,6 +39,7 @@ class KeyServices:
     door: TokenOpener
     formats: KeyFormats
     use: KeyUse
+    encryption: KeyEncryption
     derive: KeyDerive
     move: KeyMove
     certificates: KeyCertificates
@@ -96,9 +98,10 @@ def key_services(access: KeyAccess) -> KeyServices:
         bill=_bill(clock),
         door=door,
         formats=formats,
-        use=KeyUse(door=door, formats=formats),
+        use=KeyUse(door=door, formats=formats, pairs=pairs),
+        encryption=KeyEncryption(door=door),
         derive=KeyDerive(door=door, journal=journal, guard=guard),
-        move=KeyMove(door=door, journal=journal, formats=formats, transport=transport, guard=guard),
+        move=KeyMove(door=door, journal=journal, formats=formats, pairs=pairs, transport=transport, guard=guard),
         copy=KeyCopy(clock=clock, door=door, transport=transport, verifier=CryptographyVerifier, place=access.replica),
         arrival=ReplicationCheck(key=access.key, place=access.replica, beside=access.cluster_replicas),
         bench=KeyBench(door=door, journal=journal, guard=guard),

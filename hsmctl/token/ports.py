@@ -185,6 +185,10 @@ class TokenUses(Protocol):
         """The signature or MAC of data that arrives in parts; the token computes the hash."""
         ...
 
+    def verify_mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes], signature: bytes) -> bool:
+        """Whether the key made this signature or MAC of data that arrives in parts."""
+        ...
+
     def wrap(self, by: Key, key: Key, mechanism: Mechanism) -> KeyOutput:
         """Wrap a key with another key."""
         ...

@@ -14,7 +14,9 @@ from world import FakeClock, MemoryJournal, aes
 from hsmctl.base.errors import DeviceError
 from hsmctl.base.secret import Secret
 from hsmctl.key.import_export import ImportOptions, KeyMove
+from hsmctl.key.io.certificates import CryptographyCertificates
 from hsmctl.key.io.key_files import CryptographyFormats
+from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.transport_keys import KeyTransport
 from hsmctl.token.ports import Login, Template, Token, Tokens
 from hsmctl.token.rules.key import Key, KeyKind
@@ -64,7 +66,8 @@ def move(ckr: str = "") -> KeyMove:
     door = TokenOpener(clock=FakeClock(), tokens=tokens, login=lambda _: Login("user", Secret("pin")))
     transport = KeyTransport(journal=journal)
     formats = CryptographyFormats()
-    return KeyMove(door=door, journal=journal, formats=formats, transport=transport, guard=lambda: None)
+    pairs = KeyPairs(formats=formats, maker=CryptographyCertificates(door.clock))
+    return KeyMove(door=door, pairs=pairs, journal=journal, formats=formats, transport=transport, guard=lambda: None)
 
 
 @pytest.mark.parametrize("kind", ["x25519", "ed25519"])

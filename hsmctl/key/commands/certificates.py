@@ -15,7 +15,8 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
+from hsmctl.key.commands.file_input import read_all
+from hsmctl.key.commands.file_output import check_new_file, out_option, write_or_return, written_view
 from hsmctl.key.commands.import_export import (
     check_change_allowed,
     imported_view,
@@ -23,14 +24,8 @@ from hsmctl.key.commands.import_export import (
     passphrase_option,
     show_imported,
 )
-from hsmctl.key.commands.token_options import (
-    KEY_FILE_LIMIT,
-    TokenChoice,
-    break_glass_option,
-    check_new_file,
-    read_all,
-    with_token_options,
-)
+from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_data import Subject
 from hsmctl.token.rules.key_name import KeyName
@@ -162,12 +157,10 @@ def import_certificate(
 
     Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
     """
-    from hsmctl.key.import_export import ImportOptions
-
     check_change_allowed(session, choice, break_glass)
     services = session.hsmctl.keys
     found = services.formats.certificates(
-        read_all(file, KEY_FILE_LIMIT, "certificate"), passphrase_of(file, passphrase_file)
+        read_all(file, "certificate", choice.seconds), passphrase_of(file, passphrase_file)
     )
     name = None if key is None else KeyName.parse(key)
     choice = choice.of(name.uri) if name else choice

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,16 +10,19 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.file_output import parse_hex, write_pieces
+from hsmctl.key.commands.file_input import read_all
+from hsmctl.key.commands.file_output import check_new_file, parse_hex, write_pieces
 from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
-from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, read_all, with_token_options
+from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.rules.algorithm_options import only_for
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.key_name import KeyName
@@ -28,7 +32,7 @@ from hsmctl.token.rules.mechanism import Mechanism
 if TYPE_CHECKING:
     from hsmctl.token.rules.key import Key
 
-_PEER_MOST = 16_384
+_BITS = 256
 _MOST_BITS = 8 * 255 * 20
 """The longest HKDF output with the shortest hash (RFC 5869, 2.3)."""
 
@@ -79,7 +83,7 @@ class _New:
 @click.option(
     "--bits",
     type=click.IntRange(8, _MOST_BITS),
-    default=256,
+    default=_BITS,
     show_default=True,
     help="Length of the HKDF secret in bits.",
 )
@@ -123,7 +127,8 @@ def derive_secret(
     """
     if bool(peer) == bool(hkdf):
         raise UsageError("which method?", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
-    how = Mechanism(name="HKDF_DERIVE", hash=hkdf or "", seasoning=parse_hex("--salt", salt), info=info.encode())
+    only_for(("HKDF",), "HKDF" if hkdf else "ECDH", {"--salt": salt, "--info": info, "--bits": bits != _BITS})
+    how = Mechanism(name="HKDF_DERIVE", hash=hkdf or "", seasoning=parse_hex("--salt", salt), info=os.fsencode(info))
     if label and hkdf and not out:
         new = _New(label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass)
         return _derive_key(session, choice, key, how, bits, new)
@@ -131,12 +136,11 @@ def derive_secret(
         raise UsageError(
             "which output?", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
-    if out.exists():
-        raise Conflict(str(out), "the file exists", "choose another name, or move it away")
+    check_new_file(out)
     name, services = KeyName.parse(key), session.hsmctl.keys
     replicas = choice.single_token(name.uri)
     if peer:
-        other = services.formats.peer(read_all(peer, _PEER_MOST, "public key"))
+        other = services.formats.peer(read_all(peer, "public key", choice.seconds))
         secret = services.derive.agree(replicas, name, other, seconds=choice.seconds)
     else:
         secret = services.derive.expand(replicas, name, how, _whole_bytes(bits), seconds=choice.seconds)
@@ -147,8 +151,6 @@ def derive_secret(
 
 def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism, bits: int, new: _New) -> int:
     """Create a token key, and check that every HSM of the cluster lists it."""
-    from hsmctl.key.import_export import ImportOptions
-
     check_change_allowed(session, choice, new.break_glass)
     wanted = ImportOptions(
         label=new.label.encode(errors="surrogateescape"),
@@ -159,7 +161,7 @@ def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism,
     made: Key = session.hsmctl.keys.derive.key(
         choice.single_token(name.uri), name, how, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
     )
-    seen = session.hsmctl.key.seen((made,), choice.whole_cluster(name.uri), seconds=choice.seconds)
+    seen = session.hsmctl.key.seen((made,), choice.whole_cluster(name.uri), seconds=choice.left)
     shown = KeyDerived(
         key=key,
         algorithm=f"hkdf {how.hash}",

@@ -2,43 +2,93 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import click
 
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
+from hsmctl.key.commands.file_input import read_parts, time_for
 from hsmctl.key.commands.file_output import data_view, parse_hex, write_pieces
-from hsmctl.key.commands.token_options import TokenChoice, read_parts, with_token_options
-from hsmctl.token.rules.algorithms import ENCRYPTION, HASHES
+from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
+from hsmctl.token.rules.algorithms import ENCRYPTION, GCM_IV_BYTES, HASHES
 from hsmctl.token.rules.key_name import KeyName
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 
 
+mgf_option = click.option(
+    "--mgf-hash", "mgf", type=click.Choice(HASHES), help="Hash of the mask (MGF1) for OAEP and PSS. Default: --hash."
+)
+oaep_label_option = click.option("--oaep-label", metavar="HEX", default="", help="Label for RSA-OAEP.")
+
+
 def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Options of encryption and decryption."""
-    for option in (
-        click.option(
-            "--hash",
-            "digest",
-            type=click.Choice(HASHES),
-            default="sha256",
-            show_default=True,
-            help="Hash for RSA-OAEP.",
-        ),
-        click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM)."),
-        click.option(
-            "--out",
-            type=click.Path(dir_okay=False, path_type=Path),
-            required=True,
-            help="Output file; must not exist yet.",
-        ),
-        click.option("--algorithm", type=click.Choice(ENCRYPTION), required=True, help="Encryption algorithm."),
-    ):
-        option(function)
-    return function
+    """Add the options of encryption and decryption; the command gets them as `how`."""
+
+    @functools.wraps(function)
+    def call(session: Session, **typed: Any) -> int:  # noqa: ANN401 - click's values
+        iv = typed.pop("iv")
+        how = CipherOptions(
+            aad=parse_hex("--aad", typed.pop("aad")),
+            iv=None if iv is None else parse_hex("--iv", iv),
+            iv_length=typed.pop("iv_length") or 0,
+            tag_bits=int(typed.pop("tag_bits") or 0),
+            mgf=typed.pop("mgf") or "",
+            label=parse_hex("--oaep-label", typed.pop("oaep_label")),
+            **{name: typed.pop(name) for name in ("algorithm", "digest", "local_padding")},
+        )
+        return function(session, how=how, **typed)
+
+    for option in _OPTIONS:
+        option(call)
+    return call
+
+
+_OPTIONS = (
+    click.option(
+        "--local-padding",
+        is_flag=True,
+        help="Compute OAEP's padding on this machine, for options that the token refuses.",
+    ),
+    oaep_label_option,
+    mgf_option,
+    click.option(
+        "--hash",
+        "digest",
+        type=click.Choice(HASHES),
+        default="sha256",
+        show_default=True,
+        help="Hash for RSA-OAEP.",
+    ),
+    click.option(
+        "--tag-bits",
+        type=click.Choice(["128", "120", "112", "104", "96"]),
+        help="Length of the tag of AES-GCM. Default: 128.",
+    ),
+    click.option(
+        "--iv-length",
+        "--nonce-length",
+        type=click.IntRange(1, LONGEST_IV),
+        metavar="BYTES",
+        help="Length of the IV (nonce) of AES-GCM in the file. Default: 12.",
+    ),
+    click.option(
+        "--iv", "--nonce", metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
+    ),
+    click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM)."),
+    click.option(
+        "--out",
+        type=click.Path(dir_okay=False, path_type=Path),
+        required=True,
+        help="Output file; must not exist yet.",
+    ),
+    click.option("--algorithm", type=click.Choice(ENCRYPTION), required=True, help="Encryption algorithm."),
+)
 
 
 @verb(
@@ -50,24 +100,21 @@ def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
 @click.argument("file", type=_FILE, default="-")
 @_cipher_options
 @with_token_options
-def encrypt_file(
-    session: Session, choice: TokenChoice, key: str, file: str, algorithm: str, out: Path, aad: str, digest: str
-) -> int:
+def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
     """Encrypt a file. The output begins with a new IV.
 
     AES-CBC and AES-CTR take files of any size but do not detect changes. AES-GCM takes about 16 KB at most.
+    The default time limit grows by a second for each MiB.
     """
-    name, raw = KeyName.parse(key), parse_hex("--aad", aad)
-    made = session.hsmctl.keys.use.encrypt(
-        choice.single_token(name.uri),
-        name,
-        read_parts(file),
-        seconds=choice.seconds,
-        algorithm=algorithm,
-        aad=raw,
-        digest=digest,
+    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
+    made = session.hsmctl.keys.encryption.encrypt(
+        choice.single_token(name.uri), name, read_parts(file, seconds), how, seconds=seconds
     )
-    return session.show(ENCRYPTED, write_pieces(key, algorithm, out, made, secret=False))
+    repeats = how.iv or how.iv_size < GCM_IV_BYTES
+    warnings = (
+        ("an IV that is given or short can repeat: used twice with one key, it reveals the data",) if repeats else ()
+    )
+    return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
 
 
 @verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql")
@@ -75,21 +122,13 @@ def encrypt_file(
 @click.argument("file", type=_FILE, default="-")
 @_cipher_options
 @with_token_options
-def decrypt_file(
-    session: Session, choice: TokenChoice, key: str, file: str, algorithm: str, out: Path, aad: str, digest: str
-) -> int:
-    """Decrypt a file made by `key encrypt`. The output file (mode 0600) appears only when decryption is complete."""
-    name, raw = KeyName.parse(key), parse_hex("--aad", aad)
-    made = session.hsmctl.keys.use.decrypt(
-        choice.single_token(name.uri),
-        name,
-        read_parts(file),
-        seconds=choice.seconds,
-        algorithm=algorithm,
-        aad=raw,
-        digest=digest,
+def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
+    """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
+    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
+    made = session.hsmctl.keys.encryption.decrypt(
+        choice.single_token(name.uri), name, read_parts(file, seconds), how, seconds=seconds
     )
-    return session.show(DECRYPTED, write_pieces(key, algorithm, out, made, secret=True))
+    return session.show(DECRYPTED, write_pieces(key, how.algorithm, out, made, secret=True))
 
 
 ENCRYPTED = data_view("key.encrypt@1")

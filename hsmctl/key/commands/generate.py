@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Seconds, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
@@ -144,10 +145,7 @@ def parse_id(text: str | None) -> bytes:
     Raises:
         UsageError: The value is not hexadecimal.
     """
-    try:
-        return bytes.fromhex(text) if text else secrets.token_bytes(8)
-    except ValueError:
-        raise UsageError(f"--id {text}", "it is not hexadecimal", "such as --id 0a01") from None
+    return parse_hex("--id", text) if text else secrets.token_bytes(8)
 
 
 def created_document(made: CreatedKeys) -> KeyMade:

@@ -6,7 +6,6 @@ import functools
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,24 +16,17 @@ from hsmctl.cli.secret_prompt import ask
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
 from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
-from hsmctl.key.commands.token_options import (
-    KEY_FILE_LIMIT,
-    TokenChoice,
-    break_glass_option,
-    read_all,
-    with_token_options,
-)
+from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attribute_warnings, parse_attributes, with_secret_defaults
 from hsmctl.token.rules.pkcs11_uri import uri_of
-
-if TYPE_CHECKING:
-    from hsmctl.key.import_export import ImportOptions
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 _KINDS = ("auto", "aes", "generic", "ed25519", "x25519", "private", "public", "certificate")
@@ -72,8 +64,6 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
         allow_duplicate: bool,
         **typed: object,
     ) -> int:
-        from hsmctl.key.import_export import ImportOptions
-
         wanted = ImportOptions(
             label=label.encode(errors="surrogateescape"),
             key_id=parse_id(key_id),
@@ -143,7 +133,7 @@ def import_key(
     The file can be PEM, DER, PKCS#8, PKCS#12, JWK, an OpenSSH key, or plain bytes, also as hex or base64.
     """
     imported = session.hsmctl.keys.formats.parse(
-        read_all(file, KEY_FILE_LIMIT, "key"), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
+        read_all(file, "key", choice.seconds), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
     )
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
@@ -187,7 +177,7 @@ def show_imported(
     wanted: ImportOptions | None = None,
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
-    seen = session.hsmctl.key.seen((key,), choice.whole_cluster(), seconds=choice.seconds)
+    seen = session.hsmctl.key.seen((key,), choice.whole_cluster(), seconds=choice.left)
     row = key_row(key, fingerprint=seen.fingerprint(key))
     shown = ImportedKey(key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on)
     code = ExitCode.PARTIAL if seen.missing_on else ExitCode.OK

@@ -18,8 +18,9 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.commands.file_output import new_file
 from hsmctl.key.commands.key_table import KeyRow, key_rows
-from hsmctl.key.commands.token_options import TokenChoice, new_file, with_token_options
+from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.list_and_generate import Listing
 
 _CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")

@@ -12,8 +12,9 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.file_output import out_option, write_or_return
-from hsmctl.key.commands.token_options import KEY_FILE_LIMIT, TokenChoice, check_new_file, read_all, with_token_options
+from hsmctl.key.commands.file_input import read_all
+from hsmctl.key.commands.file_output import check_new_file, out_option, write_or_return
+from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import CertificateFacts
@@ -103,8 +104,8 @@ def issue_certificate(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )
     check_new_file(out)
-    request = read_all(csr, KEY_FILE_LIMIT, "request")
-    ca_file = read_all(ca_cert, KEY_FILE_LIMIT, "certificate") if ca_cert else None
+    request = read_all(csr, "request", choice.seconds)
+    ca_file = read_all(ca_cert, "certificate", choice.seconds) if ca_cert else None
     issued = session.hsmctl.keys.issuer.issue(
         choice.single_token(name.uri), name, request, order, ca_file=ca_file, seconds=choice.seconds
     )

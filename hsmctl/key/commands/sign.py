@@ -3,24 +3,30 @@
 from __future__ import annotations
 
 import base64
+import functools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import click
 
-from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.token_options import TokenChoice, new_file, read_all, read_parts, with_token_options
+from hsmctl.key.commands.encrypt import mgf_option
+from hsmctl.key.commands.file_input import read_all, read_parts, time_for
+from hsmctl.key.commands.file_output import check_new_file, new_file
+from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
+from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
-_SIGNATURE_MOST = 16_384
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 
 
@@ -47,13 +53,29 @@ class SignatureChecked:
     key: str
     """As it was typed."""
     fits: bool
+    why: str | None
+    """Why it is not valid."""
 
 
 def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Options for signing and verifying."""
+    """Add the options for signing and verifying; the command gets them as `options`."""
+
+    @functools.wraps(function)
+    def call(session: Session, *, mgf: str | None, **typed: Any) -> int:  # noqa: ANN401 - click's values
+        own = {name: typed.pop(name) for name in ("algorithm", "digest", "prehashed", "der", "salt")}
+        return function(session, options=SignatureOptions(mgf=mgf or "", **own), **typed)
+
     for option in (
+        mgf_option,
+        click.option(
+            "--salt-length",
+            "salt",
+            metavar="BYTES",
+            default="",
+            help="Salt of RSA-PSS: a number, digest, max, or to verify auto. Default: digest.",
+        ),
         click.option("--der", is_flag=True, help="Use ASN.1 for ECDSA signatures, like OpenSSL."),
-        click.option("--prehashed", is_flag=True, help="FILE holds the digest, not the data."),
+        click.option("--prehashed", is_flag=True, help="FILE holds the digest, raw or in hex, not the data."),
         click.option(
             "--hash", "digest", type=click.Choice(HASHES), default="sha256", show_default=True, help="Hash algorithm."
         ),
@@ -61,8 +83,8 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
             "--algorithm", type=click.Choice(SIGNING), help="Signature algorithm. Default: depends on the key's type."
         ),
     ):
-        option(function)
-    return function
+        option(call)
+    return call
 
 
 @verb(
@@ -77,19 +99,12 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
 @_signing_options
 @with_token_options
 def sign_file(
-    session: Session,
-    choice: TokenChoice,
-    key: str,
-    file: str,
-    out: Path | None,
-    algorithm: str | None,
-    digest: str,
-    *,
-    prehashed: bool,
-    der: bool,
+    session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
     """Sign a file of any size. RSA and ECDSA hash the file on this machine and send only the digest to the token."""
-    return _sign(session, choice, key, file, out, algorithm, digest, prehashed=prehashed, der=der)
+    if options.salt == "auto":
+        raise UsageError("--salt-length auto", "it is only for verifying", "give a number, digest or max")
+    return _sign(session, choice, key, file, out, options)
 
 
 @verb("mac", "hsmctl key mac webhook message.json", "hsmctl key mac pin-block --algorithm cmac block.bin -o name")
@@ -105,7 +120,8 @@ def mac_file(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, algorithm: str | None, digest: str
 ) -> int:
     """Compute the MAC of a file with a secret key. The whole file is sent to the token."""
-    return _sign(session, choice, key, file, out, algorithm, digest, prehashed=False, der=False)
+    options = SignatureOptions(algorithm=algorithm, digest=digest, signers=(ObjectClass.SECRET,))
+    return _sign(session, choice, key, file, out, options)
 
 
 @verb(
@@ -115,62 +131,34 @@ def mac_file(
 )
 @click.argument("key")
 @click.argument("file", type=_FILE, default="-")
-@click.option("--signature", type=click.Path(dir_okay=False), required=True, help="File that holds the signature.")
+@click.option(
+    "--signature",
+    type=click.Path(dir_okay=False),
+    required=True,
+    help="File that holds the signature: raw, hex or base64.",
+)
 @_signing_options
 @with_token_options
 def verify_file(
-    session: Session,
-    choice: TokenChoice,
-    key: str,
-    file: str,
-    signature: str,
-    algorithm: str | None,
-    digest: str,
-    *,
-    prehashed: bool,
-    der: bool,
+    session: Session, choice: TokenChoice, key: str, file: str, signature: str, options: SignatureOptions
 ) -> int:
     """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
-    name = KeyName.parse(key)
-    raw = read_all(signature, _SIGNATURE_MOST, "signature")
-    fits = session.hsmctl.keys.use.verify(
-        choice.single_token(name.uri),
-        name,
-        read_parts(file),
-        raw,
-        seconds=choice.seconds,
-        algorithm=algorithm,
-        digest=digest,
-        prehashed=prehashed,
-        der=der,
+    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
+    raw = read_all(signature, "signature", choice.seconds)
+    why = session.hsmctl.keys.use.why_invalid(
+        choice.single_token(name.uri), name, read_parts(file, seconds), raw, options, seconds=seconds
     )
-    return session.show(CHECKED, SignatureChecked(key=key, fits=fits), code=ExitCode.OK if fits else ExitCode.NO)
+    checked = SignatureChecked(key=key, fits=why is None, why=why)
+    return session.show(CHECKED, checked, code=ExitCode.OK if checked.fits else ExitCode.NO)
 
 
 def _sign(
-    session: Session,
-    choice: TokenChoice,
-    key: str,
-    file: str,
-    out: Path | None,
-    algorithm: str | None,
-    digest: str,
-    *,
-    prehashed: bool,
-    der: bool,
+    session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
-    name = KeyName.parse(key)
-    if out is not None and out.exists():
-        raise Conflict(str(out), "the file exists", "choose another name, or move it away")
+    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
+    check_new_file(out)
     made = session.hsmctl.keys.use.sign(
-        choice.single_token(name.uri),
-        name,
-        read_parts(file),
-        seconds=choice.seconds,
-        algorithm=algorithm,
-        digest=digest,
-        prehashed=prehashed,
-        der=der,
+        choice.single_token(name.uri), name, read_parts(file, seconds), options, seconds=seconds
     )
     if out is not None:
         with new_file(out) as stream:
@@ -181,7 +169,7 @@ def _sign(
         algorithm=made.algorithm,
         hash=made.hash,
         signature=made.signature,
-        encoding="der" if der else "raw",
+        encoding="der" if options.der else "raw",
         written_to=str(out) if out else None,
     )
     return session.show(SIGNED, document)
@@ -198,6 +186,8 @@ def _signed_lines(made: SignatureMade, _: Page) -> Iterator[str]:
 def _checked_lines(checked: SignatureChecked, _: Page) -> Iterator[str]:
     mark, says = (Mark.PROVED, "the signature is valid") if checked.fits else (Mark.BAD, "the signature is not valid")
     yield f"{mark.glyph} {says}: {clipped(checked.key)}"
+    if checked.why:
+        yield f"  {checked.why}"
 
 
 SIGNED: View[SignatureMade] = View(

@@ -1,23 +1,18 @@
-"""The options that select a token for key commands, and the files that these commands read and write."""
+"""The options that select a token for key commands."""
 
 from __future__ import annotations
 
 import functools
-import os
-import sys
-import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
-from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
 import click
 
-from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.text_format import shell_word
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import Seconds
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
@@ -29,11 +24,6 @@ break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
 )
 
-KEY_FILE_LIMIT = 1 << 18
-"""Maximum bytes of a file with keys, certificates, a request or a signature."""
-CHUNK = 1 << 20
-"""Bytes read at once."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenChoice:
@@ -43,6 +33,12 @@ class TokenChoice:
     cluster: str | None
     name: str | None
     seconds: float
+    began: float = field(default_factory=time.monotonic)
+
+    @property
+    def left(self) -> float:
+        """Seconds of the time limit that are left; at least a sixth of it, because a prompt may have used them."""
+        return max(self.seconds / 6, self.began + self.seconds - time.monotonic())
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.
@@ -56,10 +52,10 @@ class TokenChoice:
             return replace(self, name=str(uri))
         context = self.session.hsmctl.context
         chosen = token_name(context, self.name)
-        named_by_uri = [entry.name for entry in context.tokens if _matches(uri, entry)]
-        if named_by_uri and chosen not in named_by_uri:
-            why = f"{uri} is on {named_by_uri[0]}, but the command is for {chosen}"
-            raise UsageError("which token?", why, "name keys of one token only")
+        entry = next((entry for entry in context.tokens if entry.name == chosen), None)
+        is_unknown = not (entry and entry.label and uri.token) and not _entries(context, uri)
+        if not is_unknown and not (entry and _matches(uri, entry)):
+            raise UsageError("which token?", f"{uri} is not on {chosen}", "name keys of one token only")
         return self
 
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
@@ -132,13 +128,19 @@ def token_name(context: Context, text: str) -> str:
             "the URI has no token attribute",
             "pkcs11:token=LABEL, or a name from: hsmctl token list",
         )
-    for entry in context.tokens:
-        if _matches(uri, entry):
-            return entry.name
+    found = _entries(context, uri)
+    if len({entry.cluster or entry.name for entry in found}) > 1:
+        raise UsageError("which token?", f"{uri} matches {', '.join(entry.name for entry in found)}", "--on NAME")
+    if found:
+        return found[0].name
     if context.kind is ContextKind.LAB and uri.token is not None:
         return uri.token.decode(errors="surrogateescape")  # the labels of a lab's HSMs are their ids
     known = ", ".join(entry.label or entry.name for entry in context.tokens) or "none"
     raise Conflict(f"unknown token {uri}", f"the context has {known}", "hsmctl token list")
+
+
+def _entries(context: Context, uri: Uri) -> list[TokenEntry]:
+    return [entry for entry in context.tokens if _matches(uri, entry)]
 
 
 def _matches(uri: Uri, entry: TokenEntry) -> bool:
@@ -171,88 +173,3 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
     ):
         option(call)
     return call
-
-
-def read_all(path: str, limit: int, what: str) -> bytes:
-    """Read a whole file, or standard input for `-`.
-
-    Raises:
-        UsageError: The content is longer than the limit.
-        Conflict: The file cannot be read.
-    """
-    data = b"".join(read_parts(path, limit + 1))
-    if len(data) > limit:
-        raise UsageError(f"{what} {path}", f"it is longer than {limit:,} bytes", "choose a smaller file")
-    return data
-
-
-def read_parts(path: str, most: int | None = None) -> Iterator[bytes]:
-    """Read a file, or standard input for `-`, in parts; at most `most` bytes."""
-    with _open_input(path) as stream:
-        while most is None or most > 0:
-            part = stream.read(CHUNK if most is None else min(CHUNK, most))
-            if not part:
-                return
-            most = None if most is None else most - len(part)
-            yield part
-
-
-def check_new_file(path: Path | None) -> None:
-    """Refuse an output file before a key is used for it.
-
-    Raises:
-        Conflict: The file exists.
-        Denied: Its folder is missing or cannot be written.
-    """
-    if path is None:
-        return
-    if path.exists():
-        raise Conflict(str(path), "the file exists", "choose another name, or move it away")
-    if not os.access(path.parent, os.W_OK):
-        why = "its folder cannot be written" if path.parent.exists() else "its folder does not exist"
-        raise Denied(str(path), why, f"ls -ld {shell_word(path.parent)}")
-
-
-@contextmanager
-def new_file(path: Path, *, secret: bool = False, replaces: bool = False) -> Iterator[BinaryIO]:
-    """Write a file that appears, complete, only if the context ends without an error.
-
-    Raises:
-        Conflict: The file exists and may not be replaced.
-        Denied: The file cannot be written.
-    """
-    if not replaces:
-        check_new_file(path)
-    try:
-        descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    except OSError as error:
-        raise Denied(str(path), error.strerror or str(error), f"ls -ld {shell_word(path.parent)}") from error
-    try:
-        with os.fdopen(descriptor, "wb") as stream:
-            yield stream
-            stream.flush()
-            os.fsync(stream.fileno())
-        Path(name).chmod(0o600 if secret else 0o644 & ~_umask())
-        Path(name).rename(path)
-    except BaseException:
-        Path(name).unlink(missing_ok=True)
-        raise
-
-
-def _umask() -> int:
-    """The process's umask, which can only be read by setting it."""
-    mask = os.umask(0o077)
-    os.umask(mask)
-    return mask
-
-
-@contextmanager
-def _open_input(path: str) -> Iterator[BinaryIO]:
-    if path == "-":
-        yield sys.stdin.buffer
-        return
-    try:
-        with Path(path).open("rb") as stream:
-            yield stream
-    except OSError as error:
-        raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error

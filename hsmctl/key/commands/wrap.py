@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.key.commands.file_output import write_file, written_view
+from hsmctl.key.commands.encrypt import mgf_option, oaep_label_option
+from hsmctl.key.commands.file_input import read_all
+from hsmctl.key.commands.file_output import check_new_file, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
-from hsmctl.key.commands.token_options import (
-    KEY_FILE_LIMIT,
-    TokenChoice,
-    break_glass_option,
-    read_all,
-    with_token_options,
-)
+from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.rules.algorithm_options import only_for
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
-
-if TYPE_CHECKING:
-    from hsmctl.key.import_export import ImportOptions
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 WRAPS = {
@@ -62,19 +56,35 @@ _algorithm_option = click.option(
 @click.option("--by", required=True, metavar="KEY", help="Wrapping key.")
 @_algorithm_option
 @_hash_option
+@mgf_option
+@oaep_label_option
 @click.option(
     "--out", type=click.Path(dir_okay=False, path_type=Path), required=True, help="Output file; must not exist yet."
 )
 @break_glass_option
 @with_token_options
 def wrap_key(
-    session: Session, choice: TokenChoice, key: str, by: str, algorithm: str, digest: str, out: Path, break_glass: str
+    session: Session,
+    choice: TokenChoice,
+    key: str,
+    by: str,
+    algorithm: str,
+    digest: str,
+    mgf: str | None,
+    oaep_label: str,
+    out: Path,
+    break_glass: str,
 ) -> int:
     """Export a key, wrapped with another key of the same token."""
     check_change_allowed(session, choice, break_glass)
     name, wrapping = KeyName.parse(key), KeyName.parse(by)
+    check_new_file(out)
     made = session.hsmctl.keys.move.wrap(
-        choice.single_token(name.uri), name, wrapping, _mechanism(algorithm, digest), seconds=choice.seconds
+        choice.of(wrapping.uri).single_token(name.uri),
+        name,
+        wrapping,
+        _mechanism(algorithm, digest, mgf, oaep_label),
+        seconds=choice.seconds,
     )
     return session.show(WRAPPED, write_file(key, algorithm, out, made, secret=True))
 
@@ -85,6 +95,8 @@ def wrap_key(
 @click.option("--kind", type=click.Choice(_UNWRAPPED), required=True, help="Type of the wrapped key.")
 @_algorithm_option
 @_hash_option
+@mgf_option
+@oaep_label_option
 @with_import_options
 @with_token_options
 def unwrap_key(
@@ -95,17 +107,20 @@ def unwrap_key(
     kind: str,
     algorithm: str,
     digest: str,
+    mgf: str | None,
+    oaep_label: str,
     wanted: ImportOptions,
     break_glass: str,
 ) -> int:
     """Import a wrapped key. It becomes sensitive, and extractable only with --extractable."""
     check_change_allowed(session, choice, break_glass)
-    data, unwrapping = read_all(file, KEY_FILE_LIMIT, "wrapped key"), KeyName.parse(by)
+    data, unwrapping = read_all(file, "wrapped key", choice.seconds), KeyName.parse(by)
+    choice = choice.of(unwrapping.uri)
     key = session.hsmctl.keys.move.unwrap(
-        choice.single_token(unwrapping.uri),
+        choice.single_token(),
         data,
         unwrapping,
-        _mechanism(algorithm, digest),
+        _mechanism(algorithm, digest, mgf, oaep_label),
         KeyKind(kind),
         wanted,
         seconds=choice.seconds,
@@ -113,8 +128,10 @@ def unwrap_key(
     return show_imported(session, choice, UNWRAPPED, key, f"{kind} under {algorithm}", wanted)
 
 
-def _mechanism(algorithm: str, digest: str) -> Mechanism:
-    return Mechanism(name=WRAPS[algorithm], hash=digest if algorithm.startswith("rsa") else "")
+def _mechanism(algorithm: str, digest: str, mgf: str | None, label: str) -> Mechanism:
+    only_for(("rsa-oaep", "rsa-aes"), algorithm, {"--mgf-hash": mgf, "--oaep-label": label})
+    digest = digest if algorithm.startswith("rsa") else ""
+    return Mechanism(name=WRAPS[algorithm], hash=digest, mgf=mgf or "", label=parse_hex("--oaep-label", label))
 
 
 WRAPPED, UNWRAPPED = written_view("key.wrap@1"), imported_view("key.unwrap@1")

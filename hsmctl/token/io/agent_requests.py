@@ -82,10 +82,13 @@ class AgentUses:
 
     def mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> bytes:
         """The signature or MAC of data that arrives in parts."""
-        self._ask("mac-begin", {"key": key_reference(key), "mechanism": _mechanism(mechanism)})
-        for part in parts:
-            self._ask("mac-update", {"data": part.hex()})
+        self._send_parts("sign", key, mechanism, parts)
         return bytes.fromhex(self._ask("mac-end", {})["data"])
+
+    def verify_mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes], signature: bytes) -> bool:
+        """Whether the key made this signature or MAC of data that arrives in parts."""
+        self._send_parts("verify", key, mechanism, parts)
+        return bool(self._ask("mac-end", {"how": "verify", "signature": signature.hex()})["fits"])
 
     def wrap(self, by: Key, key: Key, mechanism: Mechanism) -> KeyOutput:
         """Wrap a key with another key."""
@@ -108,6 +111,11 @@ class AgentUses:
         """Derive a secret and return its value."""
         named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
         return bytes.fromhex(self._ask("derive", {**named, "key_type": 0x10, "bits": 8 * size, "value": True})["data"])
+
+    def _send_parts(self, how: str, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> None:
+        self._ask("mac-begin", {"how": how, "key": key_reference(key), "mechanism": _mechanism(mechanism)})
+        for part in parts:
+            self._ask("mac-update", {"how": how, "data": part.hex()})
 
 
 class AgentSpeed:
@@ -154,6 +162,8 @@ def _mechanism(mechanism: Mechanism) -> dict[str, object]:
     return {
         "name": mechanism.name,
         "hash": mechanism.hash,
+        "mgf": mechanism.mgf,
+        "label": mechanism.label.hex(),
         "salt": mechanism.salt,
         "iv": mechanism.iv.hex(),
         "aad": mechanism.aad.hex(),

@@ -1,31 +1,34 @@
 """Which mechanism an algorithm needs, and what is computed on this machine before and after it.
 
 RSA and ECDSA hash on this machine, as CloudHSM's own library does (user guide, PKCS#11 mechanisms). So data of any size
-can be signed, on every token that signs digests. CBC and CTR data is divided into pieces that CloudHSM accepts (16,272
-bytes for CBC). GCM data cannot be divided and is refused above its limit.
+can be signed, on every token that signs digests. CBC and CTR data is divided into requests, and by the agent into
+pieces that CloudHSM accepts. GCM data cannot be divided and is refused above its limit.
 """
 
 from __future__ import annotations
 
 import hashlib
+import re
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.text_file import decoded
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.mechanism import Mechanism
 
 HASHES = ("sha256", "sha384", "sha512", "sha224", "sha1")
 BLOCK = 16
-PIECE = 16_000
-"""Bytes of data in one request: whole blocks, below CloudHSM's limit of 16,272."""
+PIECE = 1 << 20
+"""Bytes of data in one request."""
 GCM_MOST = 16_224 - BLOCK
 """Maximum data that CloudHSM encrypts with GCM (user guide), without the tag, in bytes."""
 GCM_IV_BYTES = 12
 GCM_TAG_BYTES = 16
+_DIGEST_FILE_BYTES = 4_096
 
-_DIGEST_INFO: Mapping[str, bytes] = {
+DIGEST_INFO: Mapping[str, bytes] = {
     "sha1": bytes.fromhex("3021300906052b0e03021a05000414"),
     "sha224": bytes.fromhex("302d300d06096086480165030402040500041c"),
     "sha256": bytes.fromhex("3031300d060960864801650304020105000420"),
@@ -33,7 +36,7 @@ _DIGEST_INFO: Mapping[str, bytes] = {
     "sha512": bytes.fromhex("3051300d060960864801650304020305000440"),
 }
 """The prefix of a digest in a PKCS#1 signature (RFC 8017, 9.2, note 1)."""
-ORDER_BYTES: Mapping[str, int] = {"P-224": 28, "P-256": 32, "P-384": 48, "P-521": 66, "secp256k1": 32}
+ORDER_BYTES: Mapping[str, int] = {"P-224": 28, "P-256": 32, "P-384": 48, "P-521": 66, "secp256k1": 32, "Ed25519": 32}
 """Length of r and of s by curve, in bytes."""
 _MACS = {
     "RSA": ("rsa-pkcs", "rsa-pss"),
@@ -81,9 +84,9 @@ def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
     if chosen in ("eddsa", "ml-dsa", "hmac", "cmac"):
         # Only HMAC uses the requested hash; the other algorithms have a fixed hash or none.
         name = {"eddsa": "EDDSA", "ml-dsa": "ML_DSA", "cmac": "AES_CMAC"}.get(chosen) or _hmac_name(key, digest)
-        told = "" if chosen != "hmac" else digest
+        told = name.removesuffix("_HMAC").replace("_", "").lower() if chosen == "hmac" else ""
         return Signing(algorithm=chosen, hash=told, mechanism=Mechanism(name=name), token_hashes=True)
-    name, prefix = ("ECDSA", b"") if chosen == "ecdsa" else ("RSA_PKCS", _DIGEST_INFO[digest])
+    name, prefix = ("ECDSA", b"") if chosen == "ecdsa" else ("RSA_PKCS", DIGEST_INFO[digest])
     return Signing(algorithm=chosen, hash=digest, mechanism=Mechanism(name=name), token_hashes=False, prefix=prefix)
 
 
@@ -94,19 +97,36 @@ def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) ->
         UsageError: The given digest has the wrong length.
     """
     if prehashed:
-        digest = b"".join(parts)
         wanted = hashlib.new(how.hash, usedforsecurity=False).digest_size
+        digest = _written_digest(at_most(parts, _DIGEST_FILE_BYTES))
         if len(digest) != wanted:
             raise UsageError(
-                f"invalid digest of {len(digest)} bytes",
-                f"a {how.hash} digest has {wanted}",
-                "give the right algorithm with --hash",
+                "invalid digest" + f" of {len(digest)} bytes" * (len(digest) <= _DIGEST_FILE_BYTES),
+                f"a {how.hash} digest has {wanted} bytes",
+                "give the right algorithm with --hash; for the data itself, leave --prehashed out",
             )
         return how.prefix + digest
     running = hashlib.new(how.hash, usedforsecurity=False)
     for part in parts:
         running.update(part)
     return how.prefix + running.digest()
+
+
+def at_most(parts: Iterable[bytes], most: int) -> bytes:
+    """All of the data, or one byte more than `most` if it is longer; the rest is not read."""
+    data = b""
+    for part in parts:
+        data += part
+        if len(data) > most:
+            break
+    return data[: most + 1]
+
+
+def _written_digest(data: bytes) -> bytes:
+    """The digest in a line of sha256sum or `openssl dgst`, or in hex alone; other data unchanged."""
+    text = decoded(data, "the digest", strict=False).strip()
+    found = re.fullmatch(r"(?:.*= )?((?:[0-9a-fA-F]{2}){20,})(?: [ *].+)?", text)
+    return bytes.fromhex(found[1]) if found else data
 
 
 def _hmac_name(key: Key, digest: str) -> str:

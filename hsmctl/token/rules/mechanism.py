@@ -12,7 +12,11 @@ class Mechanism:
 
     name: str
     hash: str = ""
-    """sha1 to sha512, for PSS, OAEP and RSA-AES. The mask uses the same hash, as CloudHSM requires."""
+    """sha1 to sha512, for PSS, OAEP and RSA-AES."""
+    mgf: str = ""
+    """The hash of the mask (MGF1); empty for the same hash."""
+    label: bytes = b""
+    """For OAEP."""
     salt: int = 0
     """Salt length in bytes, for PSS."""
     iv: bytes = b""
@@ -63,6 +67,16 @@ class TokenFacts:
     library: str
     """The manufacturer of the PKCS#11 library."""
     mechanisms: tuple[MechanismInfo, ...]
+
+    @property
+    def is_cloudhsm(self) -> bool:
+        """Whether this is CloudHSM's own library; the HSMs of a lab are SoftHSM."""
+        return "cloudhsm" in self.library.lower() or self.offers("CLOUDHSM_AES_GCM")
+
+    @property
+    def is_softhsm(self) -> bool:
+        """Whether this is SoftHSM, also behind a proxy."""
+        return "softhsm" in f"{self.manufacturer} {self.library}".lower()
 
     def offers(self, name: str, use: str = "") -> bool:
         """Whether the token lists a mechanism, for this use if one is given."""

@@ -1,0 +1,91 @@
+"""The input files of key commands, read within a size limit or as a stream, and within the time limit."""
+
+from __future__ import annotations
+
+import io
+import os
+import select
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.cli.verb import typed
+from hsmctl.token.rules.algorithms import PIECE, at_most
+
+_KEY_FILE_LIMIT = 256 * 1024
+"""Maximum bytes of a file with keys, certificates, a request or a signature."""
+
+
+def read_all(path: str, what: str, seconds: float) -> bytes:
+    """Read a whole file, or standard input for `-`.
+
+    Raises:
+        UsageError: The content is longer than the limit.
+        Conflict, Unreachable: As in `read_parts`.
+    """
+    data = at_most(read_parts(path, seconds), _KEY_FILE_LIMIT)
+    if len(data) > _KEY_FILE_LIMIT:
+        raise UsageError(
+            f"{what} {path}", f"it is longer than {_KEY_FILE_LIMIT:,} bytes", "check that it is the right file"
+        )
+    return data
+
+
+def read_parts(path: str, seconds: float) -> Iterator[bytes]:
+    """Read a file, or standard input for `-`, in parts.
+
+    Raises:
+        Conflict: The file cannot be read.
+        Unreachable: It has not ended after this time.
+    """
+    deadline = time.monotonic() + seconds
+    try:
+        with _opened(path) as stream:
+            while part := _next_part(stream, deadline):
+                yield part
+                if len(part) < PIECE:  # a terminal would wait for a second end
+                    return
+    except TimeoutError:
+        what = f"cannot read {'standard input' if path == '-' else path} to its end"
+        raise Unreachable(what, f"the time limit of {seconds:g} s is over", "allow more time with --timeout") from None
+    except OSError as error:
+        raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error
+
+
+def time_for(path: str, seconds: float) -> float:
+    """The time limit for streaming a file: the typed one, or the default and a second for each MiB."""
+    with suppress(OSError):
+        if not typed("deadline"):
+            return seconds + (os.fstat(0) if path == "-" else Path(path).stat()).st_size // PIECE
+    return seconds
+
+
+def _next_part(stream: BinaryIO, deadline: float) -> bytes:
+    try:
+        descriptor = stream.fileno()
+    except io.UnsupportedOperation:  # data in memory
+        return stream.read(PIECE)
+    part = bytearray()
+    while len(part) < PIECE:
+        left = deadline - time.monotonic()
+        if left <= 0 or not select.select([descriptor], [], [], left)[0]:
+            raise TimeoutError
+        more = os.read(descriptor, PIECE - len(part))
+        if not more:
+            break
+        part += more
+    return bytes(part)
+
+
+@contextmanager
+def _opened(path: str) -> Iterator[BinaryIO]:
+    if path == "-":
+        yield sys.stdin.buffer
+        return
+    # Without O_NONBLOCK, opening a named pipe waits for its writer without a limit.
+    with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as stream:
+        yield stream

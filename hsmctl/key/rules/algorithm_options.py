@@ -1,0 +1,120 @@
+"""The options of signatures and encryption. One that would have no effect on the algorithm is refused."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from hsmctl.base.errors import UsageError
+from hsmctl.token.rules.algorithms import BLOCK, GCM_IV_BYTES, GCM_TAG_BYTES, Signing, signing_method
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.mechanism import Mechanism
+from hsmctl.token.rules.rsa_padding import hash_size, longest_salt
+
+LONGEST_IV = 1_024
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SignatureOptions:
+    """How to make or verify a signature."""
+
+    algorithm: str | None = None
+    digest: str = "sha256"
+    prehashed: bool = False
+    der: bool = False
+    salt: str = ""
+    """For PSS: a number of bytes, `digest`, `max`, or to verify `auto`."""
+    mgf: str = ""
+    signers: tuple[ObjectClass, ...] = (ObjectClass.PRIVATE, ObjectClass.SECRET)
+    """The classes of keys that may sign."""
+
+    def method(self, key: Key) -> Signing:
+        """How this key signs.
+
+        Raises:
+            UsageError: An option does not fit the key's algorithm.
+        """
+        how = signing_method(key, self.algorithm, self.digest)
+        if self.der and how.algorithm != "ecdsa":
+            raise UsageError(
+                "--der", f"it is only for ECDSA signatures, and this key uses {how.algorithm}", "leave it out"
+            )
+        if self.prehashed and how.token_hashes:
+            raise UsageError("--prehashed", f"{how.algorithm} needs the data, not its digest", "leave it out")
+        only_for(("rsa-pss",), how.algorithm, {"--salt-length": self.salt, "--mgf-hash": self.mgf})
+        if how.algorithm != "rsa-pss":
+            return how
+        return replace(how, mechanism=replace(how.mechanism, salt=self._salt_length(key), mgf=self.mgf))
+
+    def _salt_length(self, key: Key) -> int:
+        if self.salt in ("", "digest", "auto"):
+            return hash_size(self.digest)
+        most = longest_salt(key.bits or 0, self.digest)
+        if self.salt == "max":
+            return most
+        if self.salt not in map(str, range(most + 1)):
+            why = f"{key.algorithm} with {self.digest} takes 0 to {most} bytes"
+            raise UsageError(f"--salt-length {self.salt}", why, "give a number, digest or max")
+        return int(self.salt)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CipherOptions:
+    """How to encrypt or decrypt."""
+
+    algorithm: str
+    aad: bytes = b""
+    iv: bytes | None = None
+    """An IV that is kept outside the file; without it, the file begins with the IV."""
+    iv_length: int = 0
+    tag_bits: int = 0
+    digest: str = "sha256"
+    mgf: str = ""
+    label: bytes = b""
+    local_padding: bool = False
+
+    def __post_init__(self) -> None:
+        gcm = {"--aad": self.aad, "--iv-length": self.iv_length, "--tag-bits": self.tag_bits}
+        oaep = {"--mgf-hash": self.mgf, "--oaep-label": self.label, "--local-padding": self.local_padding}
+        only_for(("aes-gcm",), self.algorithm, gcm)
+        only_for(("rsa-oaep",), self.algorithm, oaep)
+        only_for(("aes-gcm", "aes-cbc", "aes-ctr"), self.algorithm, {"--iv": self.iv is not None})
+        any_length = self.algorithm == "aes-gcm" and not self.iv_length
+        if self.iv is not None and not (0 < len(self.iv) <= LONGEST_IV if any_length else len(self.iv) == self.iv_size):
+            needed = f"1 to {LONGEST_IV:,}" if any_length else self.iv_size
+            raise UsageError(
+                "--iv", f"it has {len(self.iv)} bytes instead of {needed}", "give two hex digits for each byte"
+            )
+
+    @property
+    def iv_size(self) -> int:
+        """Bytes of an IV at the beginning of a file."""
+        return self.iv_length or (GCM_IV_BYTES if self.algorithm == "aes-gcm" else BLOCK)
+
+    def gcm(self, iv: bytes) -> Mechanism:
+        """The mechanism for AES-GCM."""
+        return Mechanism(name="AES_GCM", iv=iv, aad=self.aad, tag_bits=self.tag_bits or 8 * GCM_TAG_BYTES)
+
+    def rsa(self) -> Mechanism:
+        """The mechanism for RSA."""
+        if self.algorithm == "rsa-pkcs":
+            return Mechanism(name="RSA_PKCS")
+        return Mechanism(name="RSA_PKCS_OAEP", hash=self.digest, mgf=self.mgf, label=self.label)
+
+
+def only_for(algorithms: tuple[str, ...], chosen: str, options: Mapping[str, object]) -> None:
+    """Raise UsageError if one of the options has a value, and another algorithm was chosen."""
+    for option, value in options.items():
+        if value and chosen not in algorithms:
+            why = f"it is only for {', '.join(algorithms)}, not for {chosen}"
+            raise UsageError(option, why, "leave it out, or choose that algorithm")
+
+
+def check_key_type(key: Key, algorithm: str) -> None:
+    """Raise UsageError if an algorithm such as aes-gcm or rsa-oaep needs another type of key."""
+    needed = algorithm[:3].upper()
+    if key.key_type != needed:
+        why = f"its type is {key.algorithm}, not {needed}"
+        raise UsageError(
+            f"cannot use {algorithm} with {key.identity}", why, "choose another --algorithm, or another key"
+        )

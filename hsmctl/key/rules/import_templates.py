@@ -1,0 +1,77 @@
+"""The attributes that an imported object gets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from hsmctl.base.errors import UsageError
+from hsmctl.token.rules.key import KeyKind, ObjectClass
+from hsmctl.token.rules.key_data import Imported
+from hsmctl.token.rules.key_purpose import (
+    HALVES,
+    POSSIBLE_USES,
+    Purpose,
+    attributes_for,
+    attributes_of_half,
+    check_extractable,
+)
+
+KINDS: Mapping[int, KeyKind] = {
+    0x00: KeyKind.RSA,
+    0x03: KeyKind.EC,
+    0x10: KeyKind.GENERIC,
+    0x1F: KeyKind.AES,
+    0x40: KeyKind.ED25519,
+    0x41: KeyKind.X25519,
+}
+"""Key type by CKK_*."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportOptions:
+    """Names and attributes of an imported key."""
+
+    label: bytes
+    key_id: bytes
+    purpose: Purpose | None = None
+    attributes: Mapping[str, bool] | None = None
+    extractable: bool = False
+    allow_duplicate: bool = False
+
+
+def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
+    """The attributes of an imported object: names, uses and whether it is extractable.
+
+    Raises:
+        UsageError: The requested attributes contradict each other, or such an object cannot have them.
+    """
+    half = HALVES[object_class]
+    told = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
+    check_extractable(told, extractable=wanted.extractable)
+    # Forbid uses that are not named: tokens have different defaults, and SoftHSM's permits all uses.
+    uses: dict[str, bool | int | bytes] = dict.fromkeys(POSSIBLE_USES[object_class], False)
+    if object_class is not ObjectClass.PUBLIC:
+        uses |= {"private": True, "sensitive": True, "extractable": wanted.extractable}
+    elif wanted.extractable:
+        raise UsageError("--extractable", "a public key can always be exported", "leave it out")
+    return {**uses, **told, "label": wanted.label, "id": wanted.key_id}
+
+
+def public_template(public: Imported, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
+    """The public key that comes with an imported private key: the same names, and the matching uses."""
+    uses = attributes_for(KINDS[int(public.template["key_type"])], wanted.purpose)["public"]
+    names: dict[str, bool | int | bytes] = {"label": wanted.label, "id": wanted.key_id}
+    return {**public.template, **dict.fromkeys(POSSIBLE_USES[ObjectClass.PUBLIC], False), **uses, **names}
+
+
+def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
+    """All attributes of the new object; raises UsageError as `import_attributes` does."""
+    if imported.object_class is ObjectClass.CERTIFICATE:
+        if wanted.purpose or wanted.attributes or wanted.extractable:
+            raise UsageError(
+                "--for, --attr, --extractable", "they do not apply to certificates", "hsmctl key cert import"
+            )
+        return {**imported.template, "label": wanted.label, "id": wanted.key_id}
+    number = imported.template["key_type"]
+    return {**imported.template, **import_attributes(KINDS[int(number)], imported.object_class, wanted)}

@@ -1,0 +1,100 @@
+"""Explains why a token refused to use a key, in the terms of the command and of the token's library."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from hsmctl.base.errors import DeviceError
+from hsmctl.token.ports import Token
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
+
+_PARAMETERS = frozenset({"CKR_ARGUMENTS_BAD", "CKR_MECHANISM_PARAM_INVALID", "CKR_MECHANISM_INVALID"})
+_WRONG_DATA = ("CKR_ENCRYPTED_DATA_", "CKR_AEAD_DECRYPT_FAILED", "CKR_WRAPPED_KEY_", "CKR_DATA_", "CKR_GENERAL_ERROR")
+"""Beginnings of the return values for data that does not decrypt; SoftHSM has only the last."""
+_OAEP = ("RSA_PKCS_OAEP", "RSA_AES_KEY_WRAP")
+_Cause = tuple[str, str]
+"""Why, and the next step."""
+
+
+@contextmanager
+def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Iterator[None]:
+    """Name the cause if the token refuses this use, such as sign or unwrap.
+
+    Raises:
+        DeviceError: The token refused.
+    """
+    try:
+        if mechanism.label and token.objects.describe().is_softhsm:  # which would decrypt as if there were no label
+            raise DeviceError("OAEP label", "not supported", "", ckr="CKR_MECHANISM_PARAM_INVALID")
+        yield
+    except DeviceError as error:
+        cause = _cause(token, use, key, mechanism, error.ckr)
+        if cause is None:
+            raise
+        raise DeviceError(
+            f"cannot {use} with {key.identity}", f"{cause[0]} ({error.ckr})", cause[1], ckr=error.ckr
+        ) from error
+
+
+def wrong_input(mechanism: Mechanism) -> _Cause:
+    """What can be wrong if data does not decrypt; the result does not show which."""
+    inputs = "key or algorithm"
+    if mechanism.name.endswith("GCM"):
+        inputs = "key, IV or additional authenticated data (AAD)"
+    elif mechanism.name in _OAEP:
+        inputs = "key, hash or OAEP label"
+    return f"wrong {inputs}, or changed data", "use the key and the options with which the file was made"
+
+
+def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
+    if ckr == "CKR_KEY_FUNCTION_NOT_PERMITTED" and use not in key.attributes:
+        uses = ", ".join(each for each in USES if each in key.attributes)
+        if not uses:
+            return (
+                f"the key has no permission to {use}, or for any other use",
+                "if it was disabled: hsmctl key enable KEY",
+            )
+        return (
+            f"the key has no permission to {use}, only to {uses}",
+            "use a key for this purpose: hsmctl key generate --for",
+        )
+    if ckr in _PARAMETERS:
+        return _refused_parameters(token.objects.describe(), use, mechanism)
+    if use in ("decrypt", "unwrap") and ckr.startswith(_WRONG_DATA):
+        return wrong_input(mechanism)
+    if ckr == "CKR_KEY_SIZE_RANGE" and mechanism.name.endswith("HMAC"):
+        return (
+            f"the token takes no key of {key.bits} bits for {mechanism.name}",
+            "use a key as long as the digest of --hash",
+        )
+    return None
+
+
+def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
+    name, other_mask = mechanism.name, mechanism.mgf not in ("", mechanism.hash)
+    local = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
+    if not facts.offers(name) and not facts.offers(f"CLOUDHSM_{name}"):
+        return f"the token has no mechanism {name}", "hsmctl token show lists those that it has"
+    if name in _OAEP and facts.is_softhsm:
+        return "SoftHSM takes OAEP only with sha1 and without a label", f"--hash sha1{local}"
+    if other_mask:
+        return "the token needs the same hash for the mask (MGF1)", f"leave --mgf-hash out{local}"
+    if name in _OAEP:
+        asked = mechanism.hash + " and a label" * bool(mechanism.label)
+        return f"the token does not take OAEP with {asked}", f"hsmctl token doctor shows which --hash works{local}"
+    if name == "AES_GCM":
+        asked = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
+        return f"the token does not take {asked}", "the usual lengths are 12 bytes and 128 bits"
+    return _cloudhsm_setting(name) if facts.is_cloudhsm else None
+
+
+def _cloudhsm_setting(mechanism: str) -> _Cause | None:
+    if mechanism == "ECDH1_DERIVE":
+        why = "CloudHSM's library derives the plain ECDH secret only if it is configured to"
+        return why, "sudo /opt/cloudhsm/bin/configure-pkcs11 --enable-ecdh-without-kdf"
+    if mechanism == "RSA_PKCS":
+        return "clusters in FIPS mode do not encrypt or decrypt with PKCS#1 v1.5", "--algorithm rsa-oaep"
+    return None
