@@ -192,6 +192,7 @@ class ClusterServices(ReadingServices):
             holds=lambda: self.hold.holds,
             history=lambda: self.history,
             key=lambda: self.key,
+            time_limit=self.time_limit,
         )
         return key_services(access)
 

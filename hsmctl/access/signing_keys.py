@@ -9,7 +9,8 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.host.cli_ports import SigningKey, SigningKeys
 from hsmctl.key.certificates import KeyCertificates
-from hsmctl.key.sign_and_encrypt import KeyUse
+from hsmctl.key.rules.algorithm_options import SignatureOptions
+from hsmctl.key.signatures import KeyUse
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -51,16 +52,8 @@ class SigningPlaces:
             )
 
         def sign(digest: bytes) -> bytes:
-            made = self.use().sign(
-                (replica,),
-                name,
-                [digest],
-                seconds=_SECONDS,
-                algorithm="ecdsa" if is_ec else "rsa-pkcs",
-                der=is_ec,
-                prehashed=True,
-            )
-            return made.signature
+            options = SignatureOptions(algorithm="ecdsa" if is_ec else "rsa-pkcs", der=is_ec, prehashed=True)
+            return self.use().sign((replica,), name, [digest], options, seconds=_SECONDS).signature
 
         return SigningKey(public.decode(), sign)
 

@@ -264,10 +264,13 @@ class Conversation:
     def _choose_token(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
         """The one initialized token that matches, and the PIN: `user:password` for CloudHSM, or the password alone."""
         with self.lock:
-            slots = [slot for slot in self.module.slots() if slot.fits(token)]
+            every = [slot for slot in self.module.slots() if slot.initialized]
+        slots = [slot for slot in every if slot.fits(token)]
         if len(slots) != 1:
             wanted = ", ".join(f"{name} {value}" for name, value in token.items()) or "any name"
-            raise Refused("CKR_TOKEN_NOT_PRESENT", f"{len(slots) or 'no'} initialized tokens match {wanted}")
+            has = ", ".join(f"{slot.label} (serial {slot.serial})" for slot in every[:8]) or "none"
+            why = f"{len(slots) or 'no'} initialized tokens match {wanted}; the library has {has}"
+            raise Refused("CKR_TOKEN_NOT_PRESENT", why)
         return slots[0].slot_id, f"{user}:{password}" if user else password
 
     def _send_batches(self, batches: Iterator[list[dict[str, Any]]]) -> Iterator[Mapping[str, object]]:

@@ -44,6 +44,13 @@ _CKA_VALUE = 0x011
 _CKO_CERTIFICATE, _CKO_PUBLIC_KEY, _CKO_PRIVATE_KEY = 1, 2, 3
 _CKK_RSA, _CURVE_TYPES = 0x00, (0x03, 0x40, 0x41)
 """CKK_RSA; CKK_EC, CKK_EC_EDWARDS, CKK_EC_MONTGOMERY."""
+_CKK_EDWARDS, _CKK_ML_DSA = 0x40, 0x4A
+CKK_CLOUDHSM_ML_DSA = 0x8000004A
+"""UNCONFIRMED: the standard's number with the vendor bit, like CloudHSM's mechanisms."""
+_ED25519 = (bytes.fromhex("06032b6570"), b"\x13\x0cedwards25519")
+"""The curve's object identifier and its name."""
+_ED25519_INFO = bytes.fromhex("302a300506032b6570032100")
+"""What a SubjectPublicKeyInfo has in front of such a key."""
 _FINGERPRINTS: Mapping[tuple[int | None, int | None], tuple[str, tuple[str, ...]]] = {
     (_CKO_PUBLIC_KEY, _CKK_RSA): ("public", ("modulus", "public_exponent")),
     (_CKO_PRIVATE_KEY, _CKK_RSA): ("modulus", ("modulus", "public_exponent")),
@@ -104,6 +111,10 @@ class ObjectReader:
                 {name: self._read_single(handle, _VALUES[name]) for name in ("class", "key_type", "value_len")}
             )
         object_class, key_type = _number(values["class"]), _number(values["key_type"])
+        if values["ec_params"] in _ED25519:  # CloudHSM reports CKK_EC
+            key_type = _CKK_EDWARDS
+        elif key_type == CKK_CLOUDHSM_ML_DSA:
+            key_type = _CKK_ML_DSA
         kind, parts = _FINGERPRINTS.get((object_class, key_type), ("", ()))
         for name in ("id", "label", *parts):
             if values[name] is None:
@@ -172,8 +183,10 @@ def _number(value: bytes | None) -> int | None:
     return int.from_bytes(value, sys.byteorder) if value and len(value) == _WORD_BYTES else None
 
 
-def _usual_encoding(part: bytes) -> bytes:
+def usual_encoding(part: bytes) -> bytes:
     """A public value as most tokens store it: numbers without leading zeros, points inside an OCTET STRING."""
+    if part[-44:-32] == _ED25519_INFO:  # CloudHSM's CKA_EC_POINT
+        part = part[-32:]
     if len(part) == 32 or (part[0] == 4 and len(part) in _BARE_POINTS):
         return b"\x04" + (b"" if len(part) < 0x80 else b"\x81") + bytes([len(part)]) + part
     return part.lstrip(b"\0")
@@ -181,7 +194,7 @@ def _usual_encoding(part: bytes) -> bytes:
 
 def _public_digest(kind: str, parts: list[bytes | None]) -> dict[str, str] | None:
     """The fingerprint of the public parts, if they are complete."""
-    whole = [_usual_encoding(part) for part in parts if part]
+    whole = [usual_encoding(part) for part in parts if part]
     return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()} if len(whole) == len(parts) else None
 
 

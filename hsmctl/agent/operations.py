@@ -1,6 +1,6 @@
 """Token operations beyond the listing, with python-pkcs11 on a module that the process has already initialized.
 
-`operations_make` creates objects, `operations_object` works on existing ones, and `operations_use` uses keys.
+`operations_create` creates objects, `operations_object` works on existing ones, and `operations_use` uses keys.
 python-pkcs11 is imported on first use. Permissions are not checked here.
 """
 

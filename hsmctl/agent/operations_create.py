@@ -8,8 +8,17 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
-from hsmctl.agent.operations_mechanism import mechanism_named, prepare_mechanism
-from hsmctl.agent.operations_token import MONTGOMERY, Template, bytes_argument, find_one, open_session, template
+from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA
+from hsmctl.agent.operations_mechanism import mechanism_named, offers, prepare_mechanism
+from hsmctl.agent.operations_token import (
+    CLOUDHSM_PARAMETER_SET,
+    MONTGOMERY,
+    Template,
+    bytes_argument,
+    find_one,
+    open_session,
+    template,
+)
 
 if TYPE_CHECKING:
     import pkcs11
@@ -173,13 +182,36 @@ def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple
     if kind == "ec" and size in CURVES:
         return _generate_on_curve(session, KeyType.EC, {Attribute.EC_PARAMS: CURVES[size]}, pair)
     if kind == "ed25519":
-        domain: Template = {Attribute.EC_PARAMS: ED25519}
-        return create_in_any_form(domain, lambda named: _generate_on_curve(session, KeyType.EC_EDWARDS, named, pair))
+        return generate_ed25519(session, pair)
     if kind == "x25519":
         return _generate_x25519(session, pair)
     if kind == "ml-dsa" and size in _ML_DSA:
-        return _generate_on_curve(session, KeyType.ML_DSA, {Attribute.PARAMETER_SET: _ML_DSA[size]}, pair)
+        return _generate_ml_dsa(session, _ML_DSA[size], pair)
     raise Refused("CKR_ARGUMENTS_BAD", f"unknown key kind {kind} or size {size}")
+
+
+def generate_ed25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Generate an Ed25519 pair: of the Edwards type, or on CloudHSM as an EC key on this curve."""
+    from pkcs11 import Attribute, KeyType
+
+    if offers(session, "CLOUDHSM_EDDSA") and not offers(session, "EC_EDWARDS_KEY_PAIR_GEN"):
+        return _generate_on_curve(session, KeyType.EC, {Attribute.EC_PARAMS: _ED25519_OID}, pair)
+    domain: Template = {Attribute.EC_PARAMS: ED25519}
+    return create_in_any_form(domain, lambda named: _generate_on_curve(session, KeyType.EC_EDWARDS, named, pair))
+
+
+def _generate_ml_dsa(session: pkcs11.Session, parameter_set: int, pair: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Generate an ML-DSA pair as PKCS#11 3.2 does, or with CloudHSM's own mechanism and attribute."""
+    from pkcs11 import Attribute, KeyType
+
+    told = dict(pair)
+    if offers(session, "CLOUDHSM_ML_DSA_KEY_PAIR_GEN") and not offers(session, "ML_DSA_KEY_PAIR_GEN"):
+        for half in ("public_template", "private_template"):
+            told[half] = {**pair[half], CLOUDHSM_PARAMETER_SET: parameter_set}
+        told |= {"capabilities": 0, "mechanism": mechanism_named("CLOUDHSM_ML_DSA_KEY_PAIR_GEN")}
+        return session.generate_keypair(KeyType(CKK_CLOUDHSM_ML_DSA), **told)
+    told["public_template"] = {**pair["public_template"], Attribute.PARAMETER_SET: parameter_set}
+    return session.generate_keypair(KeyType.ML_DSA, **told)
 
 
 def _generate_x25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[Any, ...]:
@@ -187,7 +219,7 @@ def _generate_x25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[
     from pkcs11 import Attribute, KeyType, MechanismFlag
 
     standard = mechanism_named("EC_MONTGOMERY_KEY_PAIR_GEN")
-    offered = standard in set(map(int, session.token.slot.get_mechanisms()))
+    offered = offers(session, standard.name)
     key_type = KeyType(MONTGOMERY) if offered else KeyType.EC_EDWARDS
     how = standard if offered else mechanism_named("EC_EDWARDS_KEY_PAIR_GEN")
     told = {"capabilities": MechanismFlag.DERIVE, **pair, "mechanism": how}

@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
-from hsmctl.agent.operations_create import CURVES
-from hsmctl.agent.operations_mechanism import prepare_mechanism
+from hsmctl.agent.operations_create import CURVES, generate_ed25519
+from hsmctl.agent.operations_mechanism import offers, prepare_mechanism
 from hsmctl.agent.operations_token import ckr_of, open_session
 
 if TYPE_CHECKING:
     import pkcs11
 
 _DATA = bytes(range(32))
-_IV, _GCM = {"iv": bytes(16).hex()}, {"iv": bytes(range(12)).hex(), "tag_bits": 128}
+_IV, _GCM = {"iv": bytes(16).hex()}, {"tag_bits": 128}
 _PSS = {"hash": "sha256", "salt": 32}
 _SYMMETRIC: tuple[Mapping[str, Any], ...] = (
     *({"name": name, **_IV} for name in ("AES_CBC", "AES_CBC_PAD", "AES_CTR")),
     {"name": "AES_GCM", **_GCM},
     {"name": "AES_ECB"},
 )
-_WRAPS = ("AES_KEY_WRAP", "AES_KEY_WRAP_PAD", "CLOUDHSM_AES_KEY_WRAP_NO_PAD", "CLOUDHSM_AES_KEY_WRAP_ZERO_PAD")
+_OWN_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_NO_PAD", "CLOUDHSM_AES_KEY_WRAP_ZERO_PAD")
 _RSA: tuple[Mapping[str, Any], ...] = (
     {"name": "RSA_PKCS"},
     {"name": "SHA256_RSA_PKCS"},
@@ -69,6 +69,7 @@ def _attempts(token: pkcs11.Session) -> Iterator[Try]:
     yield from _with_rsa(token)
     for curve in CURVES:
         yield from _with_curve(token, curve)
+    yield from _with_ed25519(token)
 
 
 def _made(make: Callable[[], Any]) -> tuple[Any, Callable[[], bool]]:
@@ -100,7 +101,8 @@ def _with_aes(token: pkcs11.Session) -> Iterator[Try]:
     for mechanism in _SYMMETRIC:
         yield str(mechanism["name"]), "AES-256", partial(_decrypts, key, mechanism)
     yield "AES_CMAC", "AES-256", lambda: _signs(key, key, {"name": "AES_CMAC"})
-    for name in _WRAPS:
+    # CloudHSM lists the standard key wraps and refuses them; hsmctl uses its own there.
+    for name in _OWN_WRAPS if offers(token, _OWN_WRAPS[-1]) else ("AES_KEY_WRAP", "AES_KEY_WRAP_PAD", *_OWN_WRAPS):
         yield name, "AES-256", partial(_wraps, key, name)
 
 
@@ -145,9 +147,21 @@ def _with_curve(token: pkcs11.Session, curve: str) -> Iterator[Try]:
     yield "ECDH1_DERIVE", curve, lambda: _derives(private, point)
 
 
+def _with_ed25519(token: pkcs11.Session) -> Iterator[Try]:
+    def attempt(name: str) -> bool:
+        public, private = generate_ed25519(token, {})
+        return _signs(private, public, {"name": name})
+
+    yield from (
+        (name, "Ed25519", partial(attempt, name)) for name in ("EDDSA", "CLOUDHSM_EDDSA") if offers(token, name)
+    )
+
+
 def _decrypts(key: Any, mechanism: Mapping[str, Any], other: Any = None) -> bool:  # noqa: ANN401 - python-pkcs11's keys
-    hidden = key.encrypt(_DATA, **prepare_mechanism(mechanism).arguments)
-    return bool((other or key).decrypt(hidden, **prepare_mechanism(mechanism).arguments) == _DATA)
+    prepared = prepare_mechanism(mechanism)
+    hidden = key.encrypt(_DATA, **prepared.arguments)
+    with_iv = prepare_mechanism({**mechanism, **prepared.reply_fields})  # CloudHSM generates the IV of GCM
+    return bool((other or key).decrypt(hidden, **with_iv.arguments) == _DATA)
 
 
 def _wraps(key: Any, name: str) -> bool:  # noqa: ANN401 - python-pkcs11's key

@@ -13,11 +13,11 @@ import struct
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from hsmctl.agent.ckr import Refused, ckr_name
 from hsmctl.agent.inventory import Module, ModuleSession
-from hsmctl.agent.object_reader import ObjectReader
+from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA, ObjectReader
 
 if TYPE_CHECKING:
     import pkcs11
@@ -26,8 +26,10 @@ if TYPE_CHECKING:
 
 MONTGOMERY = 0x41
 """CKK_EC_MONTGOMERY."""
-_KEY_TYPES = {"EC_MONTGOMERY": MONTGOMERY, "HKDF": 0x42}
-"""Key types of PKCS#11 3.1 that python-pkcs11 does not name; they are added to its enum."""
+_KEY_TYPES = {"EC_MONTGOMERY": MONTGOMERY, "HKDF": 0x42, "CLOUDHSM_ML_DSA": CKK_CLOUDHSM_ML_DSA}
+"""Key types of PKCS#11 3.1 and of CloudHSM that python-pkcs11 does not name; they are added to its enum."""
+CLOUDHSM_PARAMETER_SET = cast("pkcs11.Attribute", 0x8000061D)
+"""UNCONFIRMED: the number of CKA_PARAMETER_SET with the vendor bit, like CloudHSM's mechanisms."""
 Template = dict["pkcs11.Attribute", Any]
 _BYTES = (
     "LABEL",
@@ -168,6 +170,7 @@ def _mapper() -> AttributeMapper:
     mapper = AttributeMapper()
     for name in _BYTES:
         mapper.register_handler(Attribute[name], lambda value: value.encode() if value == "" else bytes(value), bytes)
+    mapper.register_handler(CLOUDHSM_PARAMETER_SET, struct.Struct("L").pack, bytes)
     return mapper
 
 

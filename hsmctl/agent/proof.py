@@ -71,6 +71,8 @@ _RSA, _EC, _DES3, _AES, _EDWARDS = 0x00, 0x03, 0x15, 0x1F, 0x40
 _HMACS = {0x10: 0x251, 0x28: 0x221, 0x2B: 0x251, 0x2C: 0x261, 0x2D: 0x271, 0x2E: 0x256}
 """CKM_SHA*_HMAC by key type: CKK_GENERIC_SECRET and CKK_SHA*_HMAC."""
 _AES_ECB, _ECDSA = 0x1081, 0x1041
+_VENDOR = 0x80000000
+"""CloudHSM has some standard mechanisms under their number with this bit."""
 _WAYS: Mapping[tuple[int, int | None], Sequence[_Way]] = {
     (_SECRET, _AES): (
         _Way("encrypt", "C_Encrypt", _AES_ECB),
@@ -85,7 +87,7 @@ _WAYS: Mapping[tuple[int, int | None], Sequence[_Way]] = {
         _Way("decrypt", "C_Decrypt", 0x009),  # CKM_RSA_PKCS_OAEP
     ),
     (_PRIVATE, _EC): (_Way("sign", "C_Sign", _ECDSA),),
-    (_PRIVATE, _EDWARDS): (_Way("sign", "C_Sign", 0x1057),),  # CKM_EDDSA
+    (_PRIVATE, _EDWARDS): (_Way("sign", "C_Sign", 0x1057), _Way("sign", "C_Sign", _VENDOR | 0x1057)),  # CKM_EDDSA
 }
 """By class and key type, best first. All except ECDSA give the same output for the same input."""
 _USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
@@ -145,7 +147,7 @@ class _Prover:
                 if refused.ckr != "CKR_MECHANISM_INVALID":
                     break
             else:
-                how = f"{way.attribute} {way.mechanism:#x}"
+                how = f"{way.attribute} {way.mechanism & ~_VENDOR:#x}"
                 if way.mechanism == _ECDSA:
                     return _proof_of("signature", output, how)
                 keyed = self._keyed.copy()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.ports import Clock
+from hsmctl.key.io.pem import PemBlock
 from hsmctl.key.key_pairs import KeyPairs, named_alike
 from hsmctl.token.ports import CertificateMaker, KeyFormats, Token
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -169,7 +169,7 @@ class KeyCertificates:
         def look(replica: Replica, token: Token) -> str:
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             found = self.own_certificate(token, private, self.stored_for(replica, token, private))
-            return ssl.DER_cert_to_PEM_cert(bytes(found.template["value"]))
+            return PemBlock("CERTIFICATE", bytes(found.template["value"])).pem.decode()
 
         return self.door.look(replicas, seconds, look)
 

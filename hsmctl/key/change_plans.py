@@ -1,51 +1,41 @@
-"""Delete, disable, enable and change keys: plans for the objects that were shown, and how to run them.
-
-Before each step the object is found again by class, id, label and fingerprint; if it is not the same, it is not
-changed. PKCS#11 cannot change attributes of a cluster's keys, so cloudhsm-cli does that.
-"""
+"""Delete, disable, enable and change keys: plans for the objects that were shown."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
+from hsmctl.aws.cluster import Backup
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
-from hsmctl.base.polling import Wait
 from hsmctl.base.ports import Clock
-from hsmctl.change.operations import Reader, Runner
+from hsmctl.change.operations import Reader
 from hsmctl.change.ports import Holds, Journal
 from hsmctl.change.rules.hold import Hold
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.key.cluster_attributes import KeyAttributes
 from hsmctl.key.rules.change_steps import (
     QUARANTINE,
     ChangedToken,
-    attributes_of_inputs,
     change_step,
     delete_step,
     disabled_record,
-    identity_after,
     is_only_unwrapper,
-    key_inputs,
-    key_of_inputs,
-    rename_record,
 )
+from hsmctl.key.rules.key_age import KeyOrigins
 from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
+from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.way_back import backup_warnings
 from hsmctl.token.ports import Token
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_purpose import USES
-from hsmctl.token.rules.pkcs11_uri import exact_uris, uri_of
+from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import TokenOpener, permanent_identity
 
-T = TypeVar("T")
-_SECONDS = 60.0
-"""Time limit of a step in seconds."""
 ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
 """Chooses keys from a token's objects."""
 
@@ -58,8 +48,8 @@ class ChangeScope:
     cluster_id: str | None
     account: str
     region: str
-    way_back: str
-    """The sentence about backups in a deletion plan."""
+    backups: tuple[Backup, ...] = ()
+    retention_days: int | None = None
 
 
 class _Chosen(NamedTuple):
@@ -76,15 +66,15 @@ class _Chosen(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyChange:
-    """Plans and runs changes to keys."""
+    """Plans changes to keys."""
 
     clock: Clock
     door: TokenOpener
     journal: Journal
     attributes: KeyAttributes
     holds: Callable[[], Holds]
-    place: Callable[[str, str | None], Replica]
-    """The replica with this name, in this cluster if one is given."""
+    origins: Callable[[Replica, Sequence[str]], KeyOrigins | Doubt]
+    """What this machine knows of the ages of the keys on these HSMs."""
 
     def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, now: str, seconds: float) -> Plan:
         """Delete objects; `now` is the reason for deleting keys that were not disabled for a week.
@@ -93,8 +83,10 @@ class KeyChange:
             Conflict: No key was chosen, or one is the only key that can unwrap.
         """
         replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        gone = set(chosen)
+        left = [each for each in keys if each not in gone and "unwrap" in each.attributes][:1]
         for key in chosen:
-            if is_only_unwrapper(key, [each for each in keys if each not in chosen or each is key]):
+            if is_only_unwrapper(key, [key, *left]):
                 raise Conflict(
                     f"{key.identity} cannot be deleted",
                     "it is the only key here that can unwrap, so every key that it wrapped would be lost",
@@ -103,8 +95,8 @@ class KeyChange:
         uri = exact_uris(keys)
         steps = tuple(delete_step(key, replica.name, uri(key)) for key in chosen)
         held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
-        must = (*held, *(self._disabled_long_enough(key, at, now) for key in chosen))
-        warnings = (scope.way_back, *import_warnings(self.journal.records(), chosen))
+        must = (*held, *(self._disabled_long_enough(key, uri(key), at, now) for key in chosen))
+        warnings = (*self._way_back(scope, keys, chosen), *import_warnings(self.journal.records(), chosen))
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
@@ -169,14 +161,6 @@ class KeyChange:
         return self._attribute_plan(f"change {_count_or_name(chosen)}", scope, replica, steps)
 
     @property
-    def runners(self) -> Mapping[Action, Runner]:
-        """How to run the steps of these plans."""
-        return {
-            Action.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted),
-            Action.CHANGE_KEY: Runner(run=self._change, look=self._look_changed),
-        }
-
-    @property
     def readers(self) -> Mapping[str, Reader]:
         """How to check again, before a deletion starts, whether the cluster is on hold."""
         return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(before.inputs["cluster_id"])}
@@ -195,6 +179,14 @@ class KeyChange:
         check_no_backing_key(found.chosen)
         return found
 
+    def _way_back(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
+        if scope.cluster_id is None:
+            return ("hsmctl knows of no backup of this token",)
+        known = self.origins(scope.replicas[0], [each.name for each in scope.replicas])
+        shared = {identity for identity, _ in fingerprints_for_uris(keys)}
+        origins = {} if isinstance(known, Doubt) else {name: known[name] for name in known.keys() - shared}
+        return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
+
     def _not_on_hold(self, cluster_id: str) -> Precondition:
         """Whether the cluster is on hold, which forbids deletions."""
         hold: Outcome[Hold | None]
@@ -204,11 +196,11 @@ class KeyChange:
             hold = Failed(error)
         return replace(no_hold(cluster_id, hold), inputs={"cluster_id": cluster_id})
 
-    def _disabled_long_enough(self, key: Key, at: ChangedToken, now: str) -> Precondition:
+    def _disabled_long_enough(self, key: Key, uri: str, at: ChangedToken, now: str) -> Precondition:
         """Whether the key has been disabled for a week."""
-        what = f"{uri_of(key.identity)} disabled for {QUARANTINE.days} days"
+        what = f"{uri} disabled for {QUARANTINE.days} days"
         if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
-            return Precondition(what=f"{uri_of(key.identity)} has no secret value", holds=True)
+            return Precondition(what=f"{uri} has no secret value", holds=True)
         known = disabled_record(self.journal.records(), key, at.place)
         if known and not key.attributes & {*USES} and self.clock.now() - known.at >= QUARANTINE:
             return Precondition(what=what, holds=True, why=f"since {known.at:%Y-%m-%d %H:%M} UTC")
@@ -251,57 +243,6 @@ class KeyChange:
             subject="" if scope.cluster_id else replica.name,
             warnings=tuple(warning for warning in warnings if warning),
         )
-
-    def _delete(self, step: Step, found: Found) -> Wait[Found]:
-        key = key_of_inputs(step.inputs)
-        yield f"deleting {uri_of(key.identity)}"
-        self._with_token(step, found, lambda token: token.objects.destroy(key))
-        self.journal.append("key-deleted", {**key_inputs(key), "on": step.inputs["on"]})
-        return {}
-
-    def _look_deleted(self, step: Step, found: Found) -> Found | None:
-        return None if self._find_same(step, found, key_of_inputs(step.inputs)) else {}
-
-    def _change(self, step: Step, found: Found) -> Wait[Found]:
-        key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
-        yield f"setting {', '.join(wanted)}"
-        why = step.inputs["why"]
-        # Plans of earlier versions do not store the token's permanent identity.
-        there = {"place": step.inputs["place"]} if "place" in step.inputs else {}
-        if why:
-            at = self.clock.now().isoformat()
-            self.journal.append(f"key-{why}d", {**key_inputs(key), **there, "at": at, "uses": step.inputs["uses"]})
-        if identity_after(key.identity, wanted) != key.identity:
-            self.journal.append("key-renamed", {**rename_record(key, wanted), **there})
-        if "reference" in step.inputs:
-            replica = self.place(step.inputs["on"], found.get("cluster_id"))
-            self.attributes.set(replica, step.inputs["reference"], key.identity, wanted)
-        else:
-            self._with_token(step, found, lambda token: token.objects.change(key, wanted))
-        return {}
-
-    def _look_changed(self, step: Step, found: Found) -> Found | None:
-        wanted, key = attributes_of_inputs(step.inputs), key_of_inputs(step.inputs)
-        identity = identity_after(key.identity, wanted)
-        same = self._find_same(step, found, Key(identity=identity, key_type="", material=key.material))
-        flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
-        done = same and all((name in same.attributes) is value for name, value in flags.items())
-        return {} if done else None
-
-    def _find_same(self, step: Step, found: Found, key: Key) -> Key | None:
-        """The object as the token lists it, or None."""
-        identity = key.identity
-        template = {"label": identity.label, "id": identity.key_id}
-
-        def look(token: Token) -> Key | None:
-            listed = token.objects.find(template)
-            return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
-
-        return self._with_token(step, found, look)
-
-    def _with_token(self, step: Step, found: Found, work: Callable[[Token], T]) -> T:
-        replica = self.place(step.inputs["on"], found.get("cluster_id"))
-        return self.door.change([replica], _SECONDS, lambda _, token: work(token))
 
 
 def _count_or_name(keys: Sequence[Key]) -> str:

@@ -6,20 +6,24 @@ complete when cloudhsm-cli reports the new value without differences between HSM
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
+from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.host.cli_hosts import ConsoleService
 from hsmctl.host.cli_ports import KeySession
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
+from hsmctl.key.io.pem import from_hex
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
 from hsmctl.token.ports import Login, Value
-from hsmctl.token.rules.key import Identity, Key, text
+from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 
@@ -38,7 +42,7 @@ class KeyAttributes:
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
             with self._session(replica) as (host, session):
-                found = [_find_reported_key(session, key.identity) for key in keys]
+                found = [_key_of_step(session, step) for step in steps]
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
         told = Precondition(what=f"cloudhsm-cli can change attributes on {replica.realm}", holds=True, why=f"on {host}")
@@ -59,9 +63,9 @@ class KeyAttributes:
         with self._session(replica) as (_, session):
             for name, value in wanted.items():
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
-            now = _find_reported_key(session, identity_after(identity, wanted))
-            if now.reference != reference or now.differing:
-                what = f"{', '.join(now.differing) or identity} of {reference}"
+            now = [each for each in _reported(session, identity_after(identity, wanted)) if each.reference == reference]
+            if not now or now[0].differing:
+                what = f"{', '.join(now[0].differing) if now else identity} of {reference}"
                 raise Partial(what, "not every HSM has the new value", "hsmctl sync check --via login")
 
     @contextmanager
@@ -88,24 +92,42 @@ def _cli_value(name: str, value: Value) -> str:
         ) from error
 
 
-def _find_reported_key(session: KeySession, identity: Identity) -> ReportedKey:
-    """The one key with this class, id and label.
+def _key_of_step(session: KeySession, step: Step) -> ReportedKey:
+    """The key that a step changes. Of keys that nothing distinguishes, any can get a new label.
 
     Raises:
         Conflict: cloudhsm-cli lists none, or several.
     """
+    key = key_of_inputs(step.inputs)
+    found = _reported(session, key.identity)
+    fitting = [each for each in found if _has_fingerprint(each, key.material)] if len(found) > 1 else found
+    if len(fitting) == 1 or (fitting and "label" in attributes_of_inputs(step.inputs)):
+        return fitting[0]
+    raise Conflict(
+        f"{key.identity}", f"cloudhsm-cli lists {len(found)} keys with its class, id and label", "hsmctl key list"
+    )
+
+
+def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
+    if material is None:
+        return True
+    if material.kind is MaterialKind.CHECK_VALUE:
+        return from_hex(key.check_value) == material.digest
+    names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
+    parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
+    return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest() == material.digest
+
+
+def _reported(session: KeySession, identity: Identity) -> list[ReportedKey]:
+    """The keys with this class, id and label."""
     wanted = {"class": identity.object_class.value}
     if identity.key_id:
         wanted["id"] = f"0x{identity.key_id.hex()}"
     else:
         wanted["label"] = _cli_value("label", identity.label)
     keys, _ = session.keys(wanted)
-    fitting = [key for key in keys if key.label.encode(errors="surrogateescape") == identity.label]
-    if len(fitting) != 1:
-        raise Conflict(
-            f"{identity}", f"cloudhsm-cli lists {len(fitting)} keys with its class, id and label", "hsmctl key list"
-        )
-    return fitting[0]
+    named = (key for key in keys if key.label.encode(errors="surrogateescape") == identity.label)
+    return [key for key in named if identity.key_id or not from_hex(str(key.attributes.get("id", "")))]
 
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
@@ -134,9 +156,9 @@ def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]
 def _command(step: Step) -> str:
     """The cloudhsm-cli commands for the same change."""
     key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
-    which = f"attr.label={text(key.identity.label)} attr.class={key.identity.object_class}"
+    which = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
     values = {name: text(value) if isinstance(value, bytes) else str(value).lower() for name, value in wanted.items()}
     return "; ".join(
-        f"cloudhsm-cli key set-attribute --filter {which} --name {name.replace('_', '-')} --value {value}"
+        f"cloudhsm-cli key set-attribute --filter {which} --name {name.replace('_', '-')} --value {shell_word(value)}"
         for name, value in values.items()
     )

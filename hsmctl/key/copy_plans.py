@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
@@ -25,11 +25,13 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Plan, Step
 from hsmctl.key.rules.change_steps import key_of_inputs
+from hsmctl.key.rules.copy_proof import only_related, proof_in
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
     TokenContent,
     arrival_step,
+    check_copyable,
     check_direction,
     check_keys,
     copy_step,
@@ -38,11 +40,11 @@ from hsmctl.key.rules.copy_rules import (
 )
 from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap, unwrap_key, with_protection
 from hsmctl.token.ports import SignatureVerifier, Token, Value
-from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ObjectClass, Proof, ProofKind
+from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
-from hsmctl.token.rules.replica import Inventory, Reading, Replica
+from hsmctl.token.rules.replica import Reading, Replica
 from hsmctl.token.rules.transport_name import TransportName, oaep_hash
 from hsmctl.token.token_opener import TokenOpener
 
@@ -95,7 +97,11 @@ class KeyCopy:
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
             steps=(*(copy_step(key, source, target) for key in whole), *arrival_step(whole, target)),
-            preconditions=(*check_direction(source, target, here, there), *check_keys(whole, there.keys)),
+            preconditions=(
+                *check_direction(source, target, here, there),
+                *check_copyable(whole, here.keys),
+                *check_keys(whole, there.keys),
+            ),
         )
 
     @property
@@ -210,7 +216,9 @@ class KeyCopy:
 
         def create(token: Token) -> None:
             _check_free(token, listed, target)
-            token.objects.create({**copy_template(listed), **values})
+            # CloudHSM has no keys that can be read without a login.
+            hidden = {"private": True} if listed.key_type and token.objects.describe().is_cloudhsm else {}
+            token.objects.create({**copy_template(listed), **values, **hidden})
 
         self._with_token(target, create)
 
@@ -222,12 +230,12 @@ class KeyCopy:
         """
         nonce, wanted = secrets.token_bytes(NONCE_BYTES), {listed.identity}
         readings = [
-            Reading(end, Ok(_only_related(self._with_token(end, lambda token: token.prove(nonce, wanted)), listed)))
+            Reading(end, Ok(only_related(self._with_token(end, lambda token: token.prove(nonce, wanted)), listed)))
             for end in (source, target)
         ]
         verifier = self.verifier()
         here, there = (
-            _proof(reading, listed) for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
+            proof_in(reading, listed) for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
         )
         if ProofKind.DIGEST not in (here.kind, there.kind) or here.how != there.how:
             return f"not proved: {here.reason or there.reason or 'the tokens use different mechanisms'}"
@@ -270,9 +278,7 @@ def _not_sensitive(target: Replica, copy: Key, way_out: str) -> Conflict:
 
 def _find_one(token: Token, key: Key) -> Key:
     identity = key.identity
-    found = token.objects.find(
-        {"label": identity.label, "id": identity.key_id, "class": CLASS_NUMBERS[identity.object_class]}
-    )
+    found = token.objects.find(_search_attributes(key))
     if len(found) != 1:
         raise Conflict(f"cannot find {identity}", f"{len(found)} objects match", "hsmctl key list")
     return found[0]
@@ -286,25 +292,6 @@ def _check_free(token: Token, key: Key, target: Replica) -> None:
             f"{target.name} has an object with the same class, id and label",
             "hsmctl key show",
         )
-
-
-def _only_related(inventory: Inventory, listed: Key) -> Inventory:
-    """The key, and the public keys that can verify its signature."""
-    identity = listed.identity
-    related = tuple(
-        key
-        for key in inventory.keys
-        if key.identity == identity
-        or (key.identity.object_class is ObjectClass.PUBLIC and key.identity[1:] == identity[1:])
-    )
-    return replace(inventory, keys=related, total=None)
-
-
-def _proof(reading: Reading, listed: Key) -> Proof:
-    """The proof of the key on one token."""
-    keys = reading.outcome.value.keys if isinstance(reading.outcome, Ok) else ()
-    found = (key.proof for key in keys if key.identity == listed.identity)
-    return next(found, None) or Proof(ProofKind.NONE, reason="the key was not listed")
 
 
 def _search_attributes(key: Key) -> dict[str, Value]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -32,6 +33,7 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 from hsmctl.token.token_opener import TokenOpener, find_one
 
+_logger = logging.getLogger(__name__)
 _NO_PLAINTEXT = frozenset(
     {
         "CKR_TEMPLATE_INCONSISTENT",
@@ -119,7 +121,7 @@ class KeyMove:
             key = find_one(token, name, _UNWRAPS, replica.name)
             wrapping = find_one(token, by, _WRAPS, replica.name)
             check_key_type(wrapping, mechanism.name)
-            _check_wrappable(key, mechanism)
+            _warn_about_zeros(token, key, mechanism)
             fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
             self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             how = by_token_name(token.objects.describe(), mechanism)
@@ -231,11 +233,11 @@ _KIND = ("class", "key_type")
 _EDWARDS, _MONTGOMERY = 0x40, 0x41
 
 
-def _check_wrappable(key: Key, mechanism: Mechanism) -> None:
-    """Refuse what AES-KW cannot wrap: SoftHSM would add zeros, and the unwrapped key would be another."""
-    if mechanism.name == "AES_KEY_WRAP" and key.identity.object_class is ObjectClass.SECRET and (key.bits or 0) % 64:
-        why = f"aes-kw takes only multiples of 64 bits, and it has {key.bits}"
-        raise UsageError(f"cannot wrap {key.identity}", why, "--algorithm aes-kwp")
+def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:
+    bits = key.bits or 0
+    is_odd = key.identity.object_class is ObjectClass.SECRET and bits % 64
+    if is_odd and mechanism.name.startswith("AES_KEY_WRAP") and token.objects.describe().is_softhsm:
+        _logger.warning("SoftHSM may fill the wrapped key with zeros, from %d to %d bits", bits, bits + -bits % 64)
 
 
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:

@@ -38,7 +38,7 @@ class KeyLinter:
     def judge(self, listing: Listing, replicas: Sequence[Replica], wanted: LintOptions) -> LintResult:
         """Check the keys in a listing; `replicas` are those on which they may have been created."""
         replica, keys = listing.replica, listing.inventory.keys
-        born = self._births(replica, [each.name for each in replicas])
+        born = self.origins(replica, [each.name for each in replicas])
         beside = KeyRecords(now=self.clock.now(), births=born, beyond={} if replica.realm else _NO_CLUSTER)
         alone = judge(keys, wanted, beside)
         open_ = {each.rule.rule_id for each in alone.unjudged} - {"KY-07"}
@@ -46,7 +46,7 @@ class KeyLinter:
             return alone
         return judge(keys, wanted, replace(beside, reports=self._reports(replica)))
 
-    def _births(self, replica: Replica, places: Sequence[str]) -> KeyOrigins | Doubt:
+    def origins(self, replica: Replica, places: Sequence[str]) -> KeyOrigins | Doubt:
         """The keys' ages from this machine's records; the journal's are more precise than those of checks."""
         try:
             seen = check_origins(self.history().sighted(replica.realm or replica.name))

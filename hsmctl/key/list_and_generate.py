@@ -9,14 +9,14 @@ from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unrea
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Journal
+from hsmctl.key.import_errors import generate_or_explain
 from hsmctl.sync.replica_check import SyncService
 from hsmctl.token.ports import Login, Tokens
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
-from hsmctl.token.rules.missing_mechanisms import GENERATES, MAKES
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import LOST
-from hsmctl.token.token_opener import explain_unsupported, log_lost_session, lost_twice_error, time_share
+from hsmctl.token.token_opener import log_lost_session, lost_twice_error, time_share
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,10 +124,7 @@ class KeyService:
         try:
             with self.tokens.open(replica, login, deadline) as token:
                 asked = True
-                with explain_unsupported(
-                    token, f"{replica.name} cannot create an {spec.kind} key", MAKES[spec.kind], GENERATES
-                ):
-                    return token.generate(spec)
+                return generate_or_explain(replica, token, spec)
         except HsmctlError as error:
             unknown = asked and isinstance(error, Unreachable)
             kind = "key-generate-unknown" if unknown else "key-not-generated"

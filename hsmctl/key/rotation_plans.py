@@ -36,9 +36,8 @@ _KINDS = {
     "EDWARDS": KeyKind.ED25519,
 }
 _KEPT = (*USES, "wrap_with_trusted")
+_OTHER_HALF = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
 _HELD = (ObjectClass.SECRET, ObjectClass.PRIVATE)
-_SECONDS = 60.0
-"""Time limit for creating a key, in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,6 +49,8 @@ class KeyRotate:
     change: KeyChange
     key: Callable[[], KeyService]
     place: Callable[[str, str | None], Replica]
+    seconds: float
+    """The time limit for creating a key."""
 
     def plan(self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float) -> Plan:
         """Plan to create a replacement key and check that every HSM has it; with `disable`, then disable the old key.
@@ -77,7 +78,7 @@ class KeyRotate:
             rest = self.change.plan_disable(scope, lambda keys: [each for each in keys if each == old], seconds=seconds)
             plan = replace(rest, steps=(*steps, *rest.steps), preconditions=(free, *rest.preconditions))
         else:
-            named = shlex.quote(uri_to_type(old.identity))
+            named = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
             said = f"the old key is not changed. When all programs use {label}: hsmctl key disable {named}"
             plan = self.change.make_plan("", scope, replica, steps, (free,), (said,))
         return replace(plan, title=f"rotate {old.identity} to {label}")
@@ -90,7 +91,7 @@ class KeyRotate:
     def _make(self, step: Step, found: Found) -> Wait[Found]:
         spec, replica = spec_of_inputs(step.inputs), self.place(step.inputs["on"], found.get("cluster_id"))
         yield f"creating {text(spec.label)}"
-        self.key().generate([replica], spec, seconds=_SECONDS)
+        self.key().generate([replica], spec, seconds=self.seconds)
         return {"made": uri_of(new_identities(spec)[0])}
 
     def _look(self, step: Step, found: Found) -> Found | None:
@@ -101,7 +102,7 @@ class KeyRotate:
             listed = {key.identity for key in token.objects.find({"label": spec.label, "id": spec.key_id})}
             return listed >= {*new_identities(spec)}
 
-        if not self.door.look([replica], _SECONDS, look):
+        if not self.door.look([replica], self.seconds, look):
             return None
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
@@ -136,4 +137,6 @@ def _attributes(token: Token, key: Key, kind: KeyKind) -> dict[str, dict[str, bo
     wanted = {"id": key.identity.key_id} if key.identity.key_id else {"label": key.identity.label}
     halves = token.objects.find({"class": 2, **wanted})
     public = {name: True for name in USES if any(name in half.attributes for half in halves)}
+    if not halves:
+        public = {other: True for use, other in _OTHER_HALF.items() if use in uses}
     return {"private": uses, "public": public}

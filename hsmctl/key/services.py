@@ -12,6 +12,7 @@ from hsmctl.host.cli_hosts import ConsoleService
 from hsmctl.key.benchmark import KeyBench
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.change_plans import KeyChange
+from hsmctl.key.change_runners import KeyChangeRunners
 from hsmctl.key.cluster_attributes import KeyAttributes
 from hsmctl.key.copy_plans import KeyCopy
 from hsmctl.key.derive import KeyDerive
@@ -23,13 +24,15 @@ from hsmctl.key.lint import KeyLinter
 from hsmctl.key.list_and_generate import KeyService
 from hsmctl.key.replication_check import ReplicationCheck
 from hsmctl.key.rotation_plans import KeyRotate
-from hsmctl.key.sign_and_encrypt import KeyUse
+from hsmctl.key.signatures import KeyUse
 from hsmctl.key.transport_keys import KeyTransport
 from hsmctl.sync.ports import History
 from hsmctl.token.ports import KeyFormats, Login, Tokens
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import TokenOpener
+
+_STEP_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +48,7 @@ class KeyServices:
     certificates: KeyCertificates
     issuer: CertificateIssuer
     change: KeyChange
+    changing: KeyChangeRunners
     rotate: KeyRotate
     copy: KeyCopy
     arrival: ReplicationCheck
@@ -56,7 +60,7 @@ class KeyServices:
     @property
     def playbook(self) -> Playbook:
         """How to run all plans for keys."""
-        runners = {**self.change.runners, **self.copy.runners, **self.arrival.runners, **self.rotate.runners}
+        runners = {**self.changing.runners, **self.copy.runners, **self.arrival.runners, **self.rotate.runners}
         return Playbook(runners=runners, readers=self.change.readers)
 
 
@@ -77,6 +81,8 @@ class KeyAccess:
     holds: Callable[[], Holds]
     history: Callable[[], History]
     key: Callable[[], KeyService]
+    time_limit: float | None
+    """That of the command, which also limits each step of a change."""
 
 
 def key_services(access: KeyAccess) -> KeyServices:
@@ -88,9 +94,11 @@ def key_services(access: KeyAccess) -> KeyServices:
     clock, journal, guard, login = access.clock, access.journal, access.guard, access.login
     door, formats = TokenOpener(clock=clock, tokens=access.tokens, login=login), CryptographyFormats()
     transport, attributes = KeyTransport(journal=journal), KeyAttributes(console=access.console, login=login)
+    lint = KeyLinter(clock=clock, journal=journal, history=access.history, console=access.console, login=login)
     change = KeyChange(
-        clock=clock, door=door, journal=journal, attributes=attributes, holds=access.holds, place=access.replica
+        clock=clock, door=door, journal=journal, attributes=attributes, holds=access.holds, origins=lint.origins
     )
+    seconds = access.time_limit or _STEP_SECONDS
     maker = CryptographyCertificates(clock)
     pairs = KeyPairs(formats=formats, maker=maker)
     certificates = KeyCertificates(door=door, formats=formats, maker=maker, pairs=pairs, clock=clock)
@@ -105,9 +113,14 @@ def key_services(access: KeyAccess) -> KeyServices:
         copy=KeyCopy(clock=clock, door=door, transport=transport, verifier=CryptographyVerifier, place=access.replica),
         arrival=ReplicationCheck(key=access.key, place=access.replica, beside=access.cluster_replicas),
         bench=KeyBench(door=door, journal=journal, guard=guard),
-        lint=KeyLinter(clock=clock, journal=journal, history=access.history, console=access.console, login=login),
+        lint=lint,
+        changing=KeyChangeRunners(
+            clock=clock, door=door, journal=journal, attributes=attributes, place=access.replica, seconds=seconds
+        ),
         change=change,
-        rotate=KeyRotate(door=door, journal=journal, change=change, key=access.key, place=access.replica),
+        rotate=KeyRotate(
+            door=door, journal=journal, change=change, key=access.key, place=access.replica, seconds=seconds
+        ),
         certificates=certificates,
         issuer=CertificateIssuer(certificates=certificates, journal=journal),
     )

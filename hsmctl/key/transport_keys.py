@@ -23,8 +23,8 @@ from hsmctl.token.rules.transport_name import TransportName
 from hsmctl.token.token_opener import permanent_identity
 
 _RSA_BITS = "3072"
-_KEY_WRAPS = ("AES_KEY_WRAP_KWP", "CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_PAD")
-"""The names of AES key wrap with padding (RFC 5649); SoftHSM uses the last one."""
+_KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRAP_PAD")
+"""The names of AES key wrap with padding (RFC 5649). CloudHSM's is first: it lists standard ones and refuses them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,8 +27,7 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
         DeviceError: The token refused.
     """
     try:
-        if mechanism.label and token.objects.describe().is_softhsm:  # which would decrypt as if there were no label
-            raise DeviceError("OAEP label", "not supported", "", ckr="CKR_MECHANISM_PARAM_INVALID")
+        _check_label(token, mechanism)
         yield
     except DeviceError as error:
         cause = _cause(token, use, key, mechanism, error.ckr)
@@ -47,6 +46,12 @@ def wrong_input(mechanism: Mechanism) -> _Cause:
     elif mechanism.name in _OAEP:
         inputs = "key, hash or OAEP label"
     return f"wrong {inputs}, or changed data", "use the key and the options with which the file was made"
+
+
+def _check_label(token: Token, mechanism: Mechanism) -> None:
+    """Refuse an OAEP label in place of SoftHSM, which would decrypt as if there were none."""
+    if mechanism.label and token.objects.describe().is_softhsm:
+        raise DeviceError("--oaep-label", "SoftHSM takes none", "leave it out", ckr="CKR_MECHANISM_PARAM_INVALID")
 
 
 def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:

@@ -14,6 +14,7 @@ from hsmctl.token.ports import Login, Token, Tokens
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.missing_mechanisms import UNSUPPORTED, explain_missing
+from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import LOST
 
@@ -43,7 +44,7 @@ class TokenOpener:
             DeviceError: The token refused.
         """
         error: HsmctlError = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-        end = self.clock.monotonic() + seconds
+        end = self._deadline(replicas, seconds)
         asked = [replica for replica in replicas if not replica.absent]
         for place, replica in enumerate(asked):
             until = self.clock.monotonic() + time_share(end, self.clock, len(asked) - place - 1)
@@ -61,7 +62,7 @@ class TokenOpener:
             HsmctlError: As in `look`. After Unreachable during the work, the requested change may have been made.
         """
         error: HsmctlError = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-        deadline = self.clock.monotonic() + seconds
+        deadline = self._deadline(replicas, seconds)
         with ExitStack() as stack:
             for replica in (each for each in replicas if not each.absent):
                 try:
@@ -77,6 +78,12 @@ class TokenOpener:
         """Run work that changes something or uses a key on one replica (`opened`)."""
         with self.opened(replicas, seconds) as (replica, token):
             return work(replica, token)
+
+    def _deadline(self, replicas: Sequence[Replica], seconds: float) -> float:
+        """The end of the time limit, which begins when the password has been typed."""
+        if first := next((each for each in replicas if not each.absent), None):
+            self.login(first)
+        return self.clock.monotonic() + seconds
 
     def _run_with_retry(self, replica: Replica, deadline: float, work: Work[T]) -> T:
         login = self.login(replica)
@@ -145,4 +152,20 @@ def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), w
         Conflict: No object matches, none has a usable class, or several match.
     """
     keys = token.inventory().keys if name.uri.fingerprint else token.objects.find(name.template)
+    if (
+        ObjectClass.PRIVATE in classes
+        and ObjectClass.CERTIFICATE not in classes
+        and name.uri == Uri(label=name.uri.label)
+    ):
+        unnamed = _keys_of_alias(token, keys)
+        if len(unnamed) == 1:
+            return unnamed[0]
     return choose(name, keys, classes, where)
+
+
+def _keys_of_alias(token: Token, found: Sequence[Key]) -> list[Key]:
+    """The private keys without a label behind a label that only certificates have: keytool stores an alias so."""
+    if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in found):
+        return []
+    ids = {key.identity.key_id for key in found} - {b""}
+    return [key for each in ids for key in token.objects.find({"class": 3, "id": each}) if not key.identity.label]

@@ -124,7 +124,7 @@ def test_gcm_uses_a_new_iv_each_time(world: TokenWorld) -> None:
     assert (world.folder / "one.clear").read_bytes() == b"hello\n"
     assert forged.code == ExitCode.DEVICE
     assert not (world.folder / "x").exists()
-    assert "--iv" not in world.run("key", "encrypt", "--help").out
+    assert "--iv," not in world.run("key", "encrypt", "--help").out
     big = world.run("key", "encrypt", "data", "big", "--algorithm", "aes-gcm", "--out", "y", "--on", "alpha")
     assert big.code == ExitCode.USAGE
     assert "16,208" in big.err

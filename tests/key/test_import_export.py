@@ -13,10 +13,11 @@ from world import FakeClock, MemoryJournal, aes
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.base.secret import Secret
-from hsmctl.key.import_export import ImportOptions, KeyMove
+from hsmctl.key.import_export import KeyMove
 from hsmctl.key.io.certificates import CryptographyCertificates
 from hsmctl.key.io.key_files import CryptographyFormats
 from hsmctl.key.key_pairs import KeyPairs
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.transport_keys import KeyTransport
 from hsmctl.token.ports import Login, Template, Token, Tokens
 from hsmctl.token.rules.key import Key, KeyKind

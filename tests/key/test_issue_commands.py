@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from key_token import TokenWorld, tool
+from key_token import tool, working_in
 
 from hsmctl.base.errors import ExitCode
 
@@ -13,10 +13,7 @@ from hsmctl.base.errors import ExitCode
 @pytest.fixture(scope="module")
 def world(tmp_path_factory):
     """A root CA, an issuing CA whose certificate is on the token, and a server's request."""
-    folder = tmp_path_factory.mktemp("issue")
-    with pytest.MonkeyPatch.context() as patch:
-        world = TokenWorld(folder, ("alpha",))
-        patch.chdir(folder)
+    with working_in(tmp_path_factory.mktemp("issue")) as world:
         for line in (
             "generate rsa --label root",
             "generate ec --label issuing --size P-384",
@@ -29,11 +26,10 @@ def world(tmp_path_factory):
             "csr web --subject O=Web --host DNS:web.test,IP:10.0.0.1 --out web.csr",
             "csr web --subject O=Web --out nameless.csr",
         ):
-            world.ok("key", *line.split())
+            world.key(line)
         der = openssl("req -in web.csr -outform der")
         Path("changed.csr").write_bytes(der.replace(b"web.test", b"bad.test"))
         yield world
-        world.real.stack.close()
 
 
 def openssl(line):
@@ -75,5 +71,5 @@ def test_a_request_cannot_make_itself_a_ca_and_its_common_name_becomes_a_host(wo
 )
 def test_a_refusal_names_its_cause_and_issues_nothing(world, line, code, says):
     before = world.recorded()
-    ran = world.run("key", "issue", *line.split())
-    assert (ran.code, says in ran.err, world.recorded()) == (code, True, before), ran.err
+    world.key(f"issue {line}", code, says)
+    assert world.recorded() == before

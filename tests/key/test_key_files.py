@@ -41,6 +41,10 @@ def parsed(data: bytes, kind: str = "auto"):
     "data",
     [
         EC_PEM,
+        EC_PEM.replace(b"\n", " \xa0\n    ".encode()),
+        json.dumps({"private_key": EC_PEM.decode()}).encode(),
+        b"".join(EC_PEM.splitlines()[1:-1]),
+        EC.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, BestAvailableEncryption(b"a passphrase")),
         EC_PEM.replace(b"\n", b"\r\n"),
         b"\xef\xbb\xbf" + EC_PEM,
         EC_PEM.decode().encode("utf-16"),
@@ -50,7 +54,21 @@ def parsed(data: bytes, kind: str = "auto"):
         EC.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"a passphrase")),
         EC.private_bytes(Encoding.DER, PrivateFormat.TraditionalOpenSSL, NoEncryption()),
     ],
-    ids=["pem", "crlf", "bom", "utf-16", "parameters", "text before", "openssh", "encrypted", "der"],
+    ids=[
+        "pem",
+        "indented",
+        "in json",
+        "base64",
+        "headers",
+        "crlf",
+        "bom",
+        "utf-16",
+        "parameters",
+        "text before",
+        "openssh",
+        "encrypted",
+        "der",
+    ],
 )
 def test_a_private_key_is_imported_with_its_public_key(data: bytes) -> None:
     found = parsed(data)
@@ -75,6 +93,9 @@ def pss_only() -> bytes:
         (b"PuTTY-User-Key-File-3: ssh-rsa\n", "PuTTY"),
         (b"-----BEGIN CERTIFICATE REQUEST-----\nMA==\n-----END CERTIFICATE REQUEST-----\n", "signing request"),
         (pss_only(), "PSS"),
+        (EC.private_bytes(Encoding.DER, PrivateFormat.PKCS8, BestAvailableEncryption(b"x")), "passphrase is wrong"),
+        (EC_PEM[:-30], "no END line"),
+        (b"", "empty"),
         (json.dumps({"keys": [{"kty": "oct", "k": "AA"}] * 2}).encode(), "2 keys"),
     ],
 )
@@ -108,3 +129,35 @@ def test_an_aes_key_in_writing_is_the_key_that_is_written(data: bytes) -> None:
 def test_a_public_key_is_no_private_one() -> None:
     public = EC.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     assert parsed(public).object_class is ObjectClass.PUBLIC
+
+
+def test_a_keystore_gives_the_part_that_is_asked_for():
+    sealed, chain = BestAvailableEncryption(b"a passphrase"), [x509.load_pem_x509_certificate(CERTIFICATE)]
+    store = pkcs12.serialize_key_and_certificates(b"site", EC, None, chain, sealed)
+    assert (parsed(store, "private"), parsed(store, "certificate")) == (parsed(EC_PEM), parsed(CERTIFICATE))
+
+
+def test_a_key_of_a_jwk_set_keeps_its_type_and_purpose():
+    secret = {"kty": "oct", "k": base64.urlsafe_b64encode(KEK).decode()}
+    data = json.dumps({"keys": [{**secret, "kid": name, "alg": name} for name in ("A256KW", "A128CBC-HS256")]}).encode()
+    found = [CryptographyFormats().parse(data, "auto", Secret, kid=name) for name in ("A256KW", "A128CBC-HS256")]
+    assert [(each.says, each.purpose) for each in found] == [("AES-256", "kek"), ("GENERIC-256", None)]
+
+
+@pytest.mark.parametrize(
+    ("data", "kind", "encoding", "key"),
+    [
+        (KEK.hex().encode() + b"\n", "generic", "hex", KEK),
+        ("a password\r\n".encode("utf-16"), "generic", "text", b"a password"),
+        (base64.b64encode(KEK[:24]), "aes", "base64", KEK[:24]),
+    ],
+)
+def test_a_secret_with_two_readings_needs_its_encoding(data, kind, encoding, key):
+    with pytest.raises(UsageError, match="which encoding"):
+        parsed(data, kind)
+    assert CryptographyFormats().parse(data, kind, Secret, encoding=encoding).template["value"] == key
+
+
+def test_a_pem_file_is_no_secret_key():
+    with pytest.raises(UsageError, match="holds a private-key"):
+        parsed(EC_PEM, "generic")

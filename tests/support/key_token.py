@@ -6,10 +6,11 @@ An agent is started once for each token and kept, which saves time. The tests of
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, chdir, contextmanager
 from pathlib import Path
 from threading import Lock
 
@@ -24,6 +25,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.token.io.agent_channel import AGENT
 from hsmctl.token.io.agent_tokens import AgentTokens
 from hsmctl.token.ports import Login, Token
 from hsmctl.token.rules.replica import Replica
@@ -36,7 +38,9 @@ _LONG = 600.0
 class HeldTokens:
     """The interface `Tokens` with agents that are kept from one opening to the next."""
 
-    def __init__(self, folder: Path, names: tuple[str, ...], *, fresh: bool = True) -> None:
+    def __init__(
+        self, folder: Path, names: tuple[str, ...], *, fresh: bool = True, agent: tuple[str, ...] = AGENT
+    ) -> None:
         self.stack = ExitStack()
         self._held: dict[str, Token] = {}
         self._alone = {name: Lock() for name in names}
@@ -45,7 +49,8 @@ class HeldTokens:
                 made = make_token(folder / name, name) if fresh else folder / name / "softhsm2.conf"
                 patch.setenv("SOFTHSM2_CONF", str(made))
                 replica = Replica(name=name, address=f"module:{MODULE}?token={name}")
-                opened = AgentTokens(SystemClock(), folder / "locks").open(replica, LOGIN, time.monotonic() + _LONG)
+                tokens = AgentTokens(SystemClock(), folder / "locks", command=agent)
+                opened = tokens.open(replica, LOGIN, time.monotonic() + _LONG)
                 self._held[name] = self.stack.enter_context(opened)
 
     def mirror(self, name: str, original: str) -> None:
@@ -64,10 +69,12 @@ class HeldTokens:
 class TokenWorld(World):
     """The façade as it is shipped, with two tokens."""
 
-    def __init__(self, folder: Path, names: tuple[str, ...] = ("alpha", "beta")) -> None:
+    def __init__(
+        self, folder: Path, names: tuple[str, ...] = ("alpha", "beta"), agent: tuple[str, ...] = AGENT
+    ) -> None:
         super().__init__()
         self.folder = folder
-        self.real = HeldTokens(folder, names)
+        self.real = HeldTokens(folder, names, agent=agent)
         (folder / "pin").write_text(PASSWORD)
         (folder / "pin").chmod(0o600)
         self.context = Context(name="onprem", tokens=tuple(map(self._entry, names)))
@@ -98,6 +105,20 @@ class TokenWorld(World):
         assert ran.code == 0, ran.err
         return ran
 
+    def key(self, line: str, code: int = 0, says: str = "") -> Ran:
+        """Run `hsmctl key` with this line, and expect an exit code and a part of the output."""
+        ran = self.run("key", *shlex.split(line))
+        assert (ran.code, says in ran.out + ran.err) == (code, True), (line, ran.code, ran.out, ran.err)
+        return ran
+
+    def made(self, line: str, data: bytes = b"") -> bytes:
+        """The output file of `hsmctl key`; the data is in the file `in`."""
+        Path("in").write_bytes(data)
+        self.key(f"{line} --out out")
+        made = Path("out").read_bytes()
+        Path("out").unlink()
+        return made
+
     def recorded(self) -> list[dict[str, object]]:
         return [json.loads(line) for line in (self.folder / "state" / "journal.jsonl").read_text().splitlines()]
 
@@ -105,6 +126,17 @@ class TokenWorld(World):
         source = Source(SourceKind.FILE, (str(self.folder / "pin"),))
         serial = self.real[name].objects.describe().serial
         return TokenEntry(name=name, module=MODULE, label=name, user=USER, password=source, serial=serial)
+
+
+@contextmanager
+def working_in(
+    folder: Path, names: tuple[str, ...] = ("alpha",), agent: tuple[str, ...] = AGENT
+) -> Iterator[TokenWorld]:
+    """A world whose folder is the current one."""
+    with chdir(folder):
+        world = TokenWorld(folder, names, agent)
+        with world.real.stack:
+            yield world
 
 
 def tool(folder: Path, *words: str, stdin: bytes = b"") -> bytes:

@@ -13,7 +13,6 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
-from hsmctl.key.commands.generate import KeyMade as KeyMade
 from hsmctl.key.commands.key_table import COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -51,11 +50,11 @@ def delete_keys(
     session: Session, choice: TokenChoice, wish: ChangeOptions, keys: tuple[str, ...], terms: str, now: str
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
-    pick, name = _choose_keys(keys, terms)
+    pick, names = _choose_keys(keys, terms)
     return run_change(
         session,
         wish,
-        lambda: session.hsmctl.keys.change.plan_delete(_scope(choice, name), pick, now=now, seconds=choice.seconds),
+        lambda: session.hsmctl.keys.change.plan_delete(_scope(choice, names), pick, now=now, seconds=choice.seconds),
     )
 
 
@@ -65,11 +64,11 @@ def delete_keys(
 @with_token_options
 def disable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, keys: tuple[str, ...], terms: str) -> int:
     """Disable keys, so that remaining users notice before deletion. `key enable` undoes it."""
-    pick, name = _choose_keys(keys, terms)
+    pick, names = _choose_keys(keys, terms)
     return run_change(
         session,
         wish,
-        lambda: session.hsmctl.keys.change.plan_disable(_scope(choice, name), pick, seconds=choice.seconds),
+        lambda: session.hsmctl.keys.change.plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
 
@@ -79,11 +78,11 @@ def disable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, key
 @with_token_options
 def enable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, keys: tuple[str, ...], terms: str) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
-    pick, name = _choose_keys(keys, terms)
+    pick, names = _choose_keys(keys, terms)
     return run_change(
         session,
         wish,
-        lambda: session.hsmctl.keys.change.plan_enable(_scope(choice, name), pick, seconds=choice.seconds),
+        lambda: session.hsmctl.keys.change.plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
 
@@ -96,12 +95,17 @@ def set_attributes(
     session: Session, choice: TokenChoice, wish: ChangeOptions, key: str, attributes: tuple[str, ...]
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    pick, name = _choose_keys((key,), "")
-    wanted = {attribute.rpartition(".")[2]: value for attribute, value in parse_attributes(attributes).items()}
+    pick, names = _choose_keys((key,), "")
+    told = parse_attributes(attributes)
+    if any(each.startswith("public.") for each in told) and names[0].uri.object_class is not ObjectClass.PUBLIC:
+        raise UsageError(
+            "public.NAME", "key set changes one object", "name the public key: 'pkcs11:object=LABEL;type=public'"
+        )
+    wanted = {attribute.rpartition(".")[2]: value for attribute, value in told.items()}
     return run_change(
         session,
         wish,
-        lambda: session.hsmctl.keys.change.plan_set(_scope(choice, name), pick, wanted, seconds=choice.seconds),
+        lambda: session.hsmctl.keys.change.plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
     )
 
 
@@ -118,7 +122,7 @@ def rename_key(session: Session, choice: TokenChoice, wish: ChangeOptions, key: 
         session,
         wish,
         lambda: session.hsmctl.keys.change.plan_set(
-            _scope(choice, name), lambda keys: [_one_of_equal_keys(name, keys)], wanted, seconds=choice.seconds
+            _scope(choice, [name]), lambda keys: [_one_of_equal_keys(name, keys)], wanted, seconds=choice.seconds
         ),
     )
 
@@ -148,7 +152,8 @@ def copy_keys(
     Attributes and public keys are copied too. Keys from an HSM are never copied to software tokens or to a lab, and no
     key is copied to a token whose serial number is not set in the context.
     """
-    pick, _ = _choose_keys(keys, terms)
+    pick, names = _choose_keys(keys, terms)
+    _token_of_all(TokenChoice(session=session, cluster=cluster, name=source, seconds=0), names)
 
     def plan() -> Plan:
         here, there = (_copy_end(session, name, cluster) for name in (source, target))
@@ -178,25 +183,25 @@ def rotate_key(
     name = KeyName.parse(key)
 
     def plan() -> Plan:
-        scope = _scope(choice, name)
+        scope = _scope(choice, [name])
         return session.hsmctl.keys.rotate.plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
 
     return run_change(session, wish, plan)
 
 
-def _choose_keys(names: Sequence[str], terms: str) -> tuple[ChooseKeys, KeyName | None]:
-    """The function that chooses the keys, by names or by filter, and the first name."""
+def _choose_keys(names: Sequence[str], terms: str) -> tuple[ChooseKeys, list[KeyName]]:
+    """The function that chooses the keys, by names or by filter, and the names."""
     if bool(names) == bool(terms.strip()):
         raise UsageError(
             "which keys?", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
         )
     if names:
         wanted_keys = [KeyName.parse(name) for name in names]
-        return lambda keys: list(dict.fromkeys(_one_key(name, keys) for name in wanted_keys)), wanted_keys[0]
+        return lambda keys: list(dict.fromkeys(_one_key(name, keys) for name in wanted_keys)), wanted_keys
     wanted = Filter.parse(terms, COLUMNS)
     if not wanted:
         raise UsageError(f"--filter {terms}", "it has no search terms", "--filter 'tmp-* class:secret'")
-    return (lambda keys: [each for each in keys if wanted.keeps(searchable(filter_cells(key_row(each))))]), None
+    return (lambda keys: [each for each in keys if wanted.keeps(searchable(filter_cells(key_row(each))))]), []
 
 
 def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
@@ -208,27 +213,38 @@ def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
 def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
     """As `_one_key`; of keys that nothing distinguishes, any: a new label is what tells them apart."""
     matching = [each for each in keys if name.fits(each)]
-    return matching[0] if matching and name.uri.is_shared else _one_key(name, keys)
+    return matching[0] if matching and name.uri.is_shared and name.uri.object_class else _one_key(name, keys)
 
 
-def _scope(choice: TokenChoice, name: KeyName | None) -> ChangeScope:
+def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
+    """The choice with the token that URIs name; raises UsageError if they name different ones."""
+    for name in names:
+        choice = choice.of(name.uri)
+    return choice
+
+
+def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
     """The replicas to change, with the available backups."""
     from hsmctl.key.change_plans import ChangeScope
-    from hsmctl.key.rules.change_steps import backup_sentence
 
     facade = choice.session.hsmctl
-    replicas = choice.whole_cluster(name.uri if name else None)
+    replicas = _token_of_all(choice, names).whole_cluster()
     realm = replicas[0].realm or None
     if realm is None:
-        back = "hsmctl knows of no backup of this token"
-        return ChangeScope(replicas=replicas, cluster_id=None, account="", region="", way_back=back)
+        return ChangeScope(
+            replicas=replicas,
+            cluster_id=None,
+            account="",
+            region="",
+        )
     cluster = facade.cluster.show(realm)
     return ChangeScope(
         replicas=replicas,
         cluster_id=realm,
         account=_account(choice.session),
         region=facade.aws.plane.region,
-        way_back=backup_sentence(facade.aws.plane.backups(realm), cluster.backup_retention_days),
+        backups=tuple(facade.aws.plane.backups(realm)),
+        retention_days=cluster.backup_retention_days,
     )
 
 

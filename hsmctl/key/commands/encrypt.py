@@ -32,7 +32,7 @@ def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def call(session: Session, **typed: Any) -> int:  # noqa: ANN401 - click's values
-        iv = typed.pop("iv")
+        iv = typed.pop("iv", None)
         how = CipherOptions(
             aad=parse_hex("--aad", typed.pop("aad")),
             iv=None if iv is None else parse_hex("--iv", iv),
@@ -77,9 +77,6 @@ _OPTIONS = (
         metavar="BYTES",
         help="Length of the IV (nonce) of AES-GCM in the file. Default: 12.",
     ),
-    click.option(
-        "--iv", "--nonce", metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
-    ),
     click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM)."),
     click.option(
         "--out",
@@ -110,16 +107,15 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     made = session.hsmctl.keys.encryption.encrypt(
         choice.single_token(name.uri), name, read_parts(file, seconds), how, seconds=seconds
     )
-    repeats = how.iv or how.iv_size < GCM_IV_BYTES
-    warnings = (
-        ("an IV that is given or short can repeat: used twice with one key, it reveals the data",) if repeats else ()
-    )
+    short = f"a random IV of {how.iv_size} bytes can repeat, which reveals the data; {GCM_IV_BYTES} bytes are usual"
+    warnings = (short,) if how.iv_size < GCM_IV_BYTES else ()
     return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
 
 
 @verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql")
 @click.argument("key")
 @click.argument("file", type=_FILE, default="-")
+@click.option("--iv", "--nonce", metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it.")
 @_cipher_options
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Denied, ExitCode, HsmctlError
+from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
@@ -16,6 +17,7 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.token.rules.mechanism import MechanismInfo, TokenFacts, Tried
 from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.return_values import explain
+from hsmctl.token.token_opener import time_share
 
 if TYPE_CHECKING:
     from hsmctl.token.ports import Token
@@ -75,7 +77,12 @@ class TokenDoctor:
 @with_token_options
 def list_tokens(session: Session, choice: TokenChoice) -> int:
     """List the tokens of the context. In a lab, its HSMs are listed too."""
-    rows = tuple(_row(session, choice, replica) for replica in choice.all())
+    replicas, clock = choice.all(), session.hsmctl.clock
+    for replica in replicas:  # prompts do not count for the time limit
+        with suppress(UsageError, Conflict, Unreachable):  # the token's row names the cause
+            session.hsmctl.login(replica)
+    end, last = clock.monotonic() + choice.seconds, len(replicas) - 1
+    rows = tuple(_row(session, each, time_share(end, clock, last - place)) for place, each in enumerate(replicas))
     failed = any(shown.error for shown in rows)
     return session.show(TOKENS, rows, code=ExitCode.PARTIAL if failed else ExitCode.OK)
 
@@ -112,10 +119,10 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
 noun = Noun("token", "Show and test PKCS#11 tokens.", list_tokens, show_token, examine_token)
 
 
-def _row(session: Session, choice: TokenChoice, replica: Replica) -> TokenRow:
+def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     """Describe a token, or report the error. A refused login stops the list: other tokens may use the same PIN."""
     try:
-        facts = session.hsmctl.keys.door.look([replica], choice.seconds, lambda _, token: token.objects.describe())
+        facts = session.hsmctl.keys.door.look([replica], seconds, lambda _, token: token.objects.describe())
     except Denied:
         raise
     except HsmctlError as error:

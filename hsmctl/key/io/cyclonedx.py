@@ -5,7 +5,7 @@ It holds no secrets: only names, types, sizes and permitted uses. The library is
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -13,7 +13,7 @@ from hsmctl import __version__
 from hsmctl.base.errors import UsageError
 from hsmctl.base.extras import install_command
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.pkcs11_uri import exact_uris
 
 if TYPE_CHECKING:
     from cyclonedx.model.component import Component
@@ -42,7 +42,7 @@ _FUNCTIONS = {
 }
 
 
-def cyclonedx_document(token: str, keys: Iterable[Key], moment: datetime) -> bytes:
+def cyclonedx_document(token: str, keys: Sequence[Key], moment: datetime) -> bytes:
     """The bill as JSON.
 
     Raises:
@@ -60,17 +60,18 @@ def cyclonedx_document(token: str, keys: Iterable[Key], moment: datetime) -> byt
     bom.metadata.component = Component(type=ComponentType.DEVICE, name=token, bom_ref=f"token:{token}")
     bom.metadata.tools.components.add(Component(type=ComponentType.APPLICATION, name="hsmctl", version=__version__))
     algorithms: dict[str, Component] = {}
+    uri = exact_uris(keys)
     for place, key in enumerate(keys):
         if key.identity.object_class in _MATERIALS:
-            bom.components.add(_material(key, place, _algorithm(key, algorithms)))
+            bom.components.add(_material(key, uri(key), place, _algorithm(key, algorithms)))
         elif key.identity.object_class is ObjectClass.CERTIFICATE:
-            bom.components.add(_certificate(key, place))
+            bom.components.add(_certificate(key, uri(key), place))
     bom.components.update(algorithms.values())
     bom.register_dependency(bom.metadata.component, bom.components)
     return make_outputter(bom, OutputFormat.JSON, SchemaVersion.V1_6).output_as_string(indent=2).encode()
 
 
-def _material(key: Key, place: int, algorithm: Component) -> Component:
+def _material(key: Key, uri: str, place: int, algorithm: Component) -> Component:
     """A key as a component. Its reference is its position, because two keys may share all their names."""
     from cyclonedx.model import Property
     from cyclonedx.model.component import Component, ComponentType
@@ -94,7 +95,7 @@ def _material(key: Key, place: int, algorithm: Component) -> Component:
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",
         bom_ref=f"key:{place}",
-        description=uri_of(key.identity),
+        description=uri,
         properties=attributes,
         crypto_properties=CryptoProperties(
             asset_type=CryptoAssetType.RELATED_CRYPTO_MATERIAL, related_crypto_material_properties=related
@@ -138,7 +139,7 @@ def _algorithm(key: Key, known: dict[str, Component]) -> Component:
     return known[reference]
 
 
-def _certificate(key: Key, place: int) -> Component:
+def _certificate(key: Key, uri: str, place: int) -> Component:
     from cyclonedx.model.component import Component, ComponentType
     from cyclonedx.model.crypto import CertificateProperties, CryptoAssetType, CryptoProperties
 
@@ -146,7 +147,7 @@ def _certificate(key: Key, place: int) -> Component:
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",
         bom_ref=f"certificate:{place}",
-        description=uri_of(key.identity),
+        description=uri,
         crypto_properties=CryptoProperties(
             asset_type=CryptoAssetType.CERTIFICATE,
             certificate_properties=CertificateProperties(certificate_format="X.509"),

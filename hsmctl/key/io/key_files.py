@@ -30,8 +30,9 @@ from hsmctl.key.io.key_parsing import (
     parse_raw_private,
     parse_secret,
 )
+from hsmctl.key.io.pem import PemBlock
 from hsmctl.key.io.private_keys import open_pkcs12
-from hsmctl.key.io.public_keys import EC_NAMES, PublicKey, load_public_key, public_key
+from hsmctl.key.io.public_keys import EC_NAMES, PublicKey, load_public_key, ml_dsa_public_key, public_key
 from hsmctl.key.io.secret_files import secret_bytes
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Peer
@@ -91,6 +92,9 @@ class CryptographyFormats:
         """
         if key.identity.object_class is ObjectClass.CERTIFICATE:
             return _encoded_certificate(values["value"], encoding)
+        if key.key_type == "ML-DSA" and encoding in ("pem", "der"):
+            der = ml_dsa_public_key(values.get("value", b""))
+            return der if encoding == "der" else PemBlock("PUBLIC KEY", der).pem
         return _encoded_key(public_key(key, values), encoding)
 
     def encoded(self, public: bytes, encoding: str) -> bytes:

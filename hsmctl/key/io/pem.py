@@ -29,7 +29,7 @@ class PemBlock(NamedTuple):
     def pem(self) -> bytes:
         """The block in the usual layout."""
         headers = "".join(f"{header}\n" for header in self.headers) + "\n" * bool(self.headers)
-        body = base64.encodebytes(self.der).decode()
+        body = re.sub(".{1,64}", r"\g<0>\n", base64.b64encode(self.der).decode())
         return f"-----BEGIN {self.label}-----\n{headers}{body}-----END {self.label}-----\n".encode()
 
 

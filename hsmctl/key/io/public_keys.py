@@ -30,6 +30,8 @@ EC_NAMES = {curve.name: name for name, curve in EC_CURVES.items()}
 """The usual curve names, by the names that `cryptography` uses."""
 _PARAMS = {name: bytes.fromhex(der) for der, name in CURVES.items()}
 _EDWARDS_BYTES = 32
+_ML_DSA = {1312: 17, 1952: 18, 2592: 19}
+"""The last arc of the object identifiers of ML-DSA-44, -65 and -87, by the length of their public keys."""
 RSA_PSS_OID = bytes.fromhex("06092a864886f70d01010a")
 """The object identifier of keys that may only make PSS signatures."""
 
@@ -129,3 +131,19 @@ def _octet_string(data: bytes) -> bytes:
 def number_bytes(value: int) -> bytes:
     """A number as big-endian bytes without leading zeros, the form that PKCS#11 and JWK use."""
     return value.to_bytes((value.bit_length() + 7) // 8)
+
+
+def ml_dsa_public_key(value: bytes) -> bytes:
+    """The SubjectPublicKeyInfo (RFC 9881) for the CKA_VALUE of a public ML-DSA key, which may already be one.
+
+    Raises:
+        UsageError: The value has no length of FIPS 204.
+    """
+    for size, last_arc in _ML_DSA.items():
+        algorithm = bytes.fromhex("300b06096086480165030403") + bytes([last_arc])
+        prefix = b"\x30\x82" + (size + 18).to_bytes(2) + algorithm + b"\x03\x82" + (size + 1).to_bytes(2) + b"\0"
+        if len(value.removeprefix(prefix)) == size:
+            return prefix + value[-size:]
+    raise UsageError(
+        "cannot read the ML-DSA public key", f"its value has {len(value)} bytes", "name it with type=public"
+    )

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from typing import Any, NoReturn
 
-from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.key.io.public_keys import load_public_key
 from hsmctl.key.io.public_operations import HASH_CLASSES, signed_by
 from hsmctl.token.ports import Sign
 
@@ -21,7 +22,7 @@ def key_on_token(public: bytes, sign: Sign) -> SigningKeyOnToken:
     Raises:
         UsageError: Keys of this type do not sign certificates.
     """
-    loaded = serialization.load_der_public_key(public)
+    loaded = load_public_key(public)
     if isinstance(loaded, rsa.RSAPublicKey):
         return _RsaKey(loaded, sign)
     if isinstance(loaded, ec.EllipticCurvePublicKey):

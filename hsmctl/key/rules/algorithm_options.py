@@ -65,7 +65,7 @@ class CipherOptions:
     algorithm: str
     aad: bytes = b""
     iv: bytes | None = None
-    """An IV that is kept outside the file; without it, the file begins with the IV."""
+    """For decryption: an IV that is kept outside the file; without it, the file begins with the IV."""
     iv_length: int = 0
     tag_bits: int = 0
     digest: str = "sha256"

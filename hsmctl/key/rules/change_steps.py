@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any
 
-from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.change.rules.plan import Action, Effect, Step
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_purpose import USES
@@ -125,21 +124,6 @@ def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
     """Whether this is the only key that can unwrap; without it, everything that it wrapped is lost."""
     able = [each for each in keys if _UNWRAPS & each.attributes]
     return key in able and len(able) == 1
-
-
-def backup_sentence(backups: Iterable[Backup], retention_days: int | None) -> str:
-    """The latest backup that could restore a deleted key, and its expiry, as a sentence."""
-    ready = [backup for backup in backups if backup.state is BackupState.READY and backup.created]
-    newest = max(ready, key=lambda backup: (backup.created is not None, backup.created), default=None)
-    if newest is None or newest.created is None:
-        return "no backup is READY: the key cannot be restored"
-    until = "does not expire" if newest.never_expires else "is kept until someone deletes it"
-    if retention_days and not newest.never_expires:
-        until = f"expires on {newest.created + timedelta(days=retention_days):%Y-%m-%d}"
-    return (
-        f"latest backup: {newest.backup_id} of {newest.created:%Y-%m-%d %H:%M} UTC, which {until}. To restore a key,"
-        " create a cluster from the backup (CreateCluster --source-backup-id) and copy the key back with key replicate"
-    )
 
 
 def create_step(spec: KeySpec, old: Key, replica: str) -> Step:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Action, Effect, Precondition, Step
 from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.mechanism import TokenFacts
-from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.pkcs11_uri import exact_uris, uri_of
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import is_software
 
@@ -138,19 +140,45 @@ _BY_HAND = "hsmctl key wrap --by KEY, with a key that an admin has marked as tru
 
 
 def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
-    """The public keys with the same id and label as the chosen private keys."""
-    pairs = {key.identity[1:] for key in chosen if key.identity.object_class is ObjectClass.PRIVATE}
+    """The public keys with the id and label of the chosen private keys, or with one that no other pair has."""
+    halves: dict[tuple[ObjectClass, object], list[Key]] = defaultdict(list)
+    for key in keys:
+        for name in _pair_names(key.identity):
+            halves[key.identity.object_class, name].append(key)
+    found = []
+    for key in (each for each in chosen if each.identity.object_class is ObjectClass.PRIVATE):
+        own = (name for name in _pair_names(key.identity) if len(halves[ObjectClass.PRIVATE, name]) == 1)
+        found += next(filter(None, (halves[ObjectClass.PUBLIC, name] for name in own)), [])
     known = {key.identity for key in chosen}
-    return tuple(
-        key
-        for key in keys
-        if key.identity.object_class is ObjectClass.PUBLIC and key.identity[1:] in pairs and key.identity not in known
-    )
+    return tuple(key for key in dict.fromkeys(found) if key.identity not in known)
+
+
+def _pair_names(identity: Identity) -> list[object]:
+    """What joins the halves of a pair, the most specific first."""
+    return [identity[1:], *(each for each in (("id", identity.key_id), ("label", identity.label)) if each[1])]
+
+
+def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Precondition]:
+    """Whether hsmctl copies objects of their kinds, and whether their names are unique, as those of the copies are."""
+    named, uri = Counter(key.identity for key in keys), exact_uris(keys)
+    for key in chosen:
+        what = f"{key.identity} can be copied"
+        if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
+            why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
+            yield Precondition(what=what, holds=False, why=why, way_out="use the token's own tool")
+        elif named[key.identity] > 1:
+            why, way_out = (
+                "another object has the same class, id and label",
+                f"hsmctl key rename {shell_word(uri(key))} NEW",
+            )
+            yield Precondition(what=what, holds=False, why=why, way_out=way_out)
 
 
 def copy_template(listed: Key) -> dict[str, bool | int | bytes]:
     """The attributes of the copy: exactly the uses of the original."""
     identity = listed.identity
+    if identity.object_class is ObjectClass.CERTIFICATE:
+        return {"class": 1, "certificate_type": 0, "label": identity.label, "id": identity.key_id}
     uses = {use: use in listed.attributes for use in POSSIBLE_USES[identity.object_class]}
     carried = {name: True for name in _CARRIED if name in listed.attributes}
     hidden: dict[str, bool | int | bytes] = {}

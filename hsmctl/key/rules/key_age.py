@@ -40,6 +40,8 @@ class KeyOrigin:
     """True if the key was created at that time; False if it may be older."""
     source: str
     """The event that gives the date, as text that ends with the date."""
+    imported: bool = False
+    """True if the key came to the token at that time."""
 
 
 KeyOrigins = Mapping[Identity, KeyOrigin]
@@ -82,10 +84,11 @@ def journal_origins(
         elif kind == "key-generated" and label in begun:
             identity, at = begun.pop(label)
             known.setdefault(identity, KeyOrigin(at=at, made=True, source=f"hsmctl made it on {at:%Y-%m-%d}"))
-        elif kind == "key-import" and record.get("on") in places:
+        elif kind in ("key-import", "key-unwrap") and "class" in record and record.get("on") in places:
             at = datetime.fromisoformat(str(record["at"]))
             known.setdefault(
-                _identity(record), KeyOrigin(at=at, made=False, source=f"hsmctl imported it on {at:%Y-%m-%d}")
+                _identity(record),
+                KeyOrigin(at=at, made=False, imported=True, source=f"hsmctl imported it on {at:%Y-%m-%d}"),
             )
         elif kind == "key-deleted" and record.get("on") in places:
             known.pop(_identity(record), None)

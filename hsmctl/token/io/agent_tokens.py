@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused, Unreachable
+from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable
 from hsmctl.base.ports import Clock
 from hsmctl.base.secret import Secret
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
@@ -25,7 +25,8 @@ from hsmctl.token.io.agent_requests import AgentObjects, AgentSpeed, AgentUses
 from hsmctl.token.ports import Login, Token, TokenObjects, TokenSpeed, TokenUses
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec
 from hsmctl.token.rules.replica import Inventory, Replica
-from hsmctl.token.rules.return_values import RETRIED, explain
+from hsmctl.token.rules.return_values import RETRIED
+from hsmctl.token.rules.token_errors import Library, library_of, token_error
 
 if TYPE_CHECKING:
     from hsmctl.token.io.remote_agent import Hosts
@@ -79,7 +80,7 @@ class AgentTokens:
         with _errors_translated(replica.name):
             channel = self._channel(address, deadline)
         try:
-            token = _AgentToken(replica.name, login.user, channel, deadline, self._clock)
+            token = _AgentToken(replica, login.user, channel, deadline, self._clock)
             token.exchange_versions()
             with self._gate(replica, login, deadline):
                 self._log_in(token, login, replica, address)
@@ -96,7 +97,7 @@ class AgentTokens:
         try:
             token.log_in(login.user, login.password, _requested_token(address))
         except PinRefused:
-            if not login.user or replica.realm or not _is_softhsm(address):
+            if not login.user or library_of(replica) is not Library.SOFTHSM:
                 raise
             token.log_in("", login.password, _requested_token(address))
 
@@ -124,16 +125,12 @@ def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
     return {}
 
 
-def _is_softhsm(address: TokenAddress) -> bool:
-    module = address.module if isinstance(address, RemoteAddress) else address
-    return isinstance(module, ModuleAddress) and "softhsm" in Path(module.path).name
-
-
 class _AgentToken:
     """The interface `Token` over a channel. Closed after Unreachable: a late reply must not answer the next request."""
 
-    def __init__(self, name: str, user: str, channel: Channel, deadline: float, clock: Clock) -> None:
-        self._name = name
+    def __init__(self, replica: Replica, user: str, channel: Channel, deadline: float, clock: Clock) -> None:
+        self._replica = replica
+        self._name = replica.name
         self._user = user
         self._channel = channel
         self._deadline = deadline
@@ -249,34 +246,15 @@ class _AgentToken:
                 case None:
                     raise ConnectionResetError("the other side closed the connection")
                 case {"error": {"ckr": str(ckr), "what": str(what)}}:
-                    raise self._error_of_reply(ckr, what)
+                    raise token_error(self._replica, self._user, ckr, what)
                 case {"id": self._asked, "ok": dict(answer)}:
                     more = bool(reply.get("more"))
                     yield answer
                 case _:
                     raise Malformed("a reply to another request")
 
-    def _error_of_reply(self, ckr: str, what: str) -> HsmctlError:
-        """Convert an error reply to hsmctl's error."""
-        if not ckr:
-            return Unreachable(f"no answer from {self._name}", what, _HINT)
-        if "_PIN_" in ckr:
-            # The PIN of a locked user was not compared, so it may be right and is not stored as refused.
-            kind = Denied if ckr in _NOT_COMPARED or not ckr.startswith("CKR_PIN_") else PinRefused
-            way_out = _NOT_COMPARED.get(ckr, _WRONG_PIN).format(user=self._user or "NAME")
-            return kind(f"{self._name} refused the login of {self._user or 'the user'}", ckr, way_out)
-        known = explain(ckr)
-        name = known.name if known else ckr
-        return DeviceError(f"{self._name} refused", f"{what}: {name}", known.next_step if known else _HINT, ckr=name)
-
 
 _HINT = "hsmctl doctor"
-_WRONG_PIN = "check the password before you try again: five wrong attempts lock the user"
-_NOT_COMPARED = {
-    "CKR_PIN_LOCKED": "the user is locked; an admin unlocks it: hsmctl user unlock {user}",
-    "CKR_PIN_EXPIRED": "the PIN has expired; an admin sets a new one: hsmctl user change-password {user}",
-}
-"""The next step if a login was refused for another reason than a wrong PIN."""
 _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
 _PAUSES = (0.1, 0.3, 0.9)

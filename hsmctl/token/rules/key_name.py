@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ObjectClass
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
 
@@ -40,8 +41,9 @@ class KeyName:
         if text.startswith("id:"):
             return cls(text=text, uri=Uri(key_id=_hex(text, "id:")))
         if text.startswith("fingerprint:"):
-            _hex(text, "fingerprint:")
-            return cls(text=text, uri=Uri(fingerprint=text.removeprefix("fingerprint:").lower()))
+            if not (digest := _hex(text, "fingerprint:")):
+                raise UsageError(f"invalid key name {text}", "the fingerprint is empty", "hsmctl key list -o wide")
+            return cls(text=text, uri=Uri(fingerprint=digest.hex()))
         return cls(text=text, uri=Uri(label=text.encode(errors="surrogateescape")))
 
     @property
@@ -84,7 +86,9 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         )
     if name.uri.is_shared:
         why = "several objects had this class, id, label and fingerprint when it was printed"
-        raise Conflict(f"cannot tell which object {name.text} is", why, f"hsmctl key rename '{name.text}' NEW")
+        raise Conflict(
+            f"cannot tell which object {name.text} is", why, f"hsmctl key rename {shell_word(name.text)} NEW"
+        )
     serving = [key for key in fitting if key.identity.object_class in classes] if classes else fitting
     for wanted in classes:
         best = [key for key in serving if key.identity.object_class is wanted]
@@ -108,6 +112,6 @@ def _candidates(keys: Sequence[Key]) -> str:
 
 def _hex(text: str, prefix: str) -> bytes:
     try:
-        return bytes.fromhex(text.removeprefix(prefix))
+        return bytes.fromhex(text.removeprefix(prefix).removeprefix("0x").replace(":", " "))
     except ValueError:
         raise UsageError(f"invalid key name {text}", "it is not hexadecimal", f"such as {prefix}0a01") from None

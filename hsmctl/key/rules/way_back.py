@@ -1,0 +1,65 @@
+"""Whether a backup can restore keys after their deletion: only one that is newer than the key can."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.key.rules.key_age import KeyOrigin, KeyOrigins
+from hsmctl.token.rules.key import Key, ObjectClass
+
+_NAMED = 5
+
+
+def backup_warnings(
+    backups: Iterable[Backup], retention_days: int | None, keys: Sequence[Key], origins: KeyOrigins
+) -> Iterator[str]:
+    """What the plan of a deletion says about the latest backup."""
+    ready = {backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created}
+    if not ready:
+        yield "no backup is READY: the key cannot be restored"
+        return
+    taken = max(ready)
+    name = f"{ready[taken].backup_id} of {taken:%Y-%m-%d %H:%M} UTC"
+    held = [(key, _is_in_backup(_origin(key, origins), taken)) for key in keys]
+    newer, unknown = ([key for key, answer in held if answer is wanted] for wanted in (False, None))
+    if newer:
+        yield f"no backup can restore {_names(newer)}: the latest, {name}, is older. AWS takes one every day"
+    if len(newer) < len(keys):
+        doubt = f" It may be older than {_names(unknown)}, whose age is not known here." if unknown else ""
+        yield (
+            f"latest backup: {name}, which {_expiry(ready[taken], taken, retention_days)}.{doubt} To restore a key,"
+            " create a cluster from the backup (CreateCluster --source-backup-id)"
+            " and copy the key back with key replicate"
+        )
+
+
+def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
+    """The journal has a key pair under the name of its private key."""
+    is_public = key.identity.object_class is ObjectClass.PUBLIC
+    pair = origins.get(key.identity._replace(object_class=ObjectClass.PRIVATE)) if is_public else None
+    return pair if pair and pair.made else origins.get(key.identity)
+
+
+def _is_in_backup(origin: KeyOrigin | None, taken: datetime) -> bool | None:
+    if origin is None:
+        return None
+    if origin.at < taken:
+        return True
+    return False if origin.made or origin.imported else None
+
+
+def _expiry(backup: Backup, taken: datetime, retention_days: int | None) -> str:
+    if backup.never_expires:
+        return "does not expire"
+    return (
+        f"expires on {taken + timedelta(days=retention_days):%Y-%m-%d}"
+        if retention_days
+        else "is kept until someone deletes it"
+    )
+
+
+def _names(keys: Sequence[Key]) -> str:
+    names = list(dict.fromkeys(str(key.identity) for key in keys))
+    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED:,} more" if len(names) > _NAMED else "")

@@ -1,0 +1,87 @@
+"""Converts a token's refusal to an error whose next step fits its library: SoftHSM is not CloudHSM."""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, auto
+
+from hsmctl.base.errors import Denied, DeviceError, HsmctlError, PinRefused, Unreachable
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.return_values import explain
+
+
+class Library(Enum):
+    """The kinds of PKCS#11 libraries that need different advice."""
+
+    CLOUDHSM = auto()
+    SOFTHSM = auto()
+    OTHER = auto()
+
+
+_WRONG_PIN = {
+    Library.CLOUDHSM: "check the password before you try again: five wrong attempts lock the user",
+    Library.SOFTHSM: "check the password: it is the user PIN that softhsm2-util --init-token set",
+    Library.OTHER: "check the password before you try again: a few wrong attempts may lock the token",
+}
+_NOT_COMPARED = {
+    "CKR_PIN_LOCKED": "the user is locked; an admin unlocks it: hsmctl user unlock {user}",
+    "CKR_PIN_EXPIRED": "the PIN has expired; an admin sets a new one: hsmctl user change-password {user}",
+    "CKR_USER_PIN_NOT_INITIALIZED": "hsmctl cluster activate",
+}
+"""The next step on CloudHSM if a login was refused for another reason than a wrong PIN."""
+_NEW_PIN = "the token's security officer sets a new PIN with the token's own tool, or with pkcs11-tool --init-pin"
+_ELSEWHERE = {
+    "CKR_ATTRIBUTE_READ_ONLY": "the token does not allow this change; create a key with the attributes that you need",
+    "CKR_KEY_UNEXTRACTABLE": "only keys that were created with --extractable can be wrapped",
+    "CKR_FUNCTION_NOT_SUPPORTED": "use the token's own tool",
+    "CKR_TOKEN_NOT_PRESENT": "check the token's label and serial in the configuration: hsmctl config show",
+}
+"""The next step on other tokens than CloudHSM."""
+_ABOUT_CLOUDHSM = re.compile(r"cloudhsm|\bHSM|AWS|user guide|read/write|hsmctl (hsm|net|cluster|quorum|user|sync)")
+_DIAGNOSIS = {
+    Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
+    Library.OTHER: "see the log of the token's library; hsmctl token doctor",
+}
+
+
+def library_of(replica: Replica) -> Library:
+    """The kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM."""
+    file = replica.address.partition("?")[0].rpartition("/")[2]
+    if replica.realm or "cloudhsm" in file or file.startswith("tls:"):
+        return Library.CLOUDHSM
+    return Library.SOFTHSM if "softhsm" in file else Library.OTHER
+
+
+def token_error(replica: Replica, user: str, ckr: str, what: str) -> HsmctlError:
+    """The error for an agent's reply; `ckr` is empty if the library was not called."""
+    if not ckr:
+        hint = "check the token's module: hsmctl config check" if what.startswith("cannot load") else "hsmctl doctor"
+        return Unreachable(f"no answer from {replica.name}", what, hint)
+    if "_PIN_" in ckr:
+        return _login_error(replica, user, ckr)
+    known = explain(ckr)
+    name = known.name if known else ckr
+    hint = _next_step(replica, name, known.next_step if known else "hsmctl token doctor")
+    return DeviceError(f"{replica.name} refused", f"{what}: {name}", hint, ckr=name)
+
+
+def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
+    what, library = f"{replica.name} refused the login of {user or 'the user'}", library_of(replica)
+    if ckr in _NOT_COMPARED or not ckr.startswith("CKR_PIN_"):
+        # The PIN was not compared, so it may be right and is not stored as refused.
+        hint = _NOT_COMPARED.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
+        return Denied(what, ckr, hint.format(user=user or "NAME"))
+    if user and library is Library.OTHER:
+        return PinRefused(what, ckr, "with a user, the PIN is USER:PASSWORD as on CloudHSM; other tokens need no user")
+    return PinRefused(what, ckr, _WRONG_PIN[library])
+
+
+def _next_step(replica: Replica, ckr: str, on_cloudhsm: str) -> str:
+    library = library_of(replica)
+    if ckr == "CKR_FUNCTION_NOT_SUPPORTED" and replica.address.startswith("ssh:"):
+        return "over SSH keys can only be listed and compared; run this command on the client host"
+    if library is Library.CLOUDHSM:
+        return on_cloudhsm
+    if ckr == "CKR_TOKEN_NOT_PRESENT" and library is Library.SOFTHSM:
+        return "check the token's label, and SOFTHSM2_CONF: softhsm2-util --show-slots"
+    return _ELSEWHERE.get(ckr) or (_DIAGNOSIS[library] if _ABOUT_CLOUDHSM.search(on_cloudhsm) else on_cloudhsm)

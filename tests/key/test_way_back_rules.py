@@ -1,0 +1,31 @@
+"""A backup is offered for a deleted key only if it can hold the key."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from hsmctl.aws.cluster import BackupState
+from hsmctl.key.rules.key_age import KeyOrigin
+from hsmctl.key.rules.way_back import backup_warnings
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
+
+TAKEN = datetime(2027, 1, 1, tzinfo=UTC)
+BACKUP = SimpleNamespace(backup_id="backup-a", state=BackupState.READY, created=TAKEN, never_expires=False)
+KEY = Key(identity=Identity(ObjectClass.SECRET, b"1", b"kek"), key_type="AES")
+
+
+@pytest.mark.parametrize(
+    ("hours", "made", "says"),
+    [
+        (-1, False, "2027-01-08. To restore"),
+        (1, True, "no backup can restore kek"),
+        (1, False, "may be older than kek"),
+    ],
+)
+def test_the_plan_compares_the_backup_with_the_key(hours, made, says):
+    origin = KeyOrigin(at=TAKEN + timedelta(hours=hours), made=made, source="")
+    (warning,) = backup_warnings([BACKUP], 7, [KEY], {KEY.identity: origin})
+    assert says in warning
