@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from hsmctl.agent.object_reader import usual_encoding
+from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import shell_word
@@ -34,6 +35,8 @@ class KeyAttributes:
 
     console: Callable[[], ConsoleService]
     login: Callable[[Replica], Login]
+    seconds: float
+    """The time limit of one session of cloudhsm-cli."""
 
     def add_references(
         self, replica: Replica, steps: tuple[Step, ...]
@@ -72,7 +75,11 @@ class KeyAttributes:
     def _session(self, replica: Replica) -> Iterator[tuple[str, KeySession]]:
         """Log in as the owner of the keys on the first client host that answers; also return the host's name."""
         login = self.login(replica)
-        with self.console().open(replica.realm) as console, console.login(login, Role.CRYPTO_USER) as session:
+        with (
+            alarm(self.seconds, time_limit_error),
+            self.console().open(replica.realm) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
             yield console.host, session
 
 

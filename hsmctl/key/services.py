@@ -93,12 +93,12 @@ def key_services(access: KeyAccess) -> KeyServices:
 
     clock, journal, guard, login = access.clock, access.journal, access.guard, access.login
     door, formats = TokenOpener(clock=clock, tokens=access.tokens, login=login), CryptographyFormats()
-    transport, attributes = KeyTransport(journal=journal), KeyAttributes(console=access.console, login=login)
+    seconds, transport = access.time_limit or _STEP_SECONDS, KeyTransport(journal=journal)
+    attributes = KeyAttributes(console=access.console, login=login, seconds=seconds)
     lint = KeyLinter(clock=clock, journal=journal, history=access.history, console=access.console, login=login)
     change = KeyChange(
         clock=clock, door=door, journal=journal, attributes=attributes, holds=access.holds, origins=lint.origins
     )
-    seconds = access.time_limit or _STEP_SECONDS
     maker = CryptographyCertificates(clock)
     pairs = KeyPairs(formats=formats, maker=maker)
     certificates = KeyCertificates(door=door, formats=formats, maker=maker, pairs=pairs, clock=clock)

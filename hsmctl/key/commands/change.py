@@ -153,7 +153,7 @@ def copy_keys(
     key is copied to a token whose serial number is not set in the context.
     """
     pick, names = _choose_keys(keys, terms)
-    _token_of_all(TokenChoice(session=session, cluster=cluster, name=source, seconds=0), names)
+    _token_of_all(TokenChoice(session=session, cluster=cluster, name=source, time_limit=0), names)
 
     def plan() -> Plan:
         here, there = (_copy_end(session, name, cluster) for name in (source, target))

@@ -161,7 +161,7 @@ def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism,
     made: Key = session.hsmctl.keys.derive.key(
         choice.single_token(name.uri), name, how, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
     )
-    seen = session.hsmctl.key.seen((made,), choice.whole_cluster(name.uri), seconds=choice.left)
+    seen = session.hsmctl.key.seen((made,), choice.whole_cluster(name.uri), seconds=choice.seconds)
     shown = KeyDerived(
         key=key,
         algorithm=f"hkdf {how.hash}",

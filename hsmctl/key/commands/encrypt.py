@@ -103,10 +103,9 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     AES-CBC and AES-CTR take files of any size but do not detect changes. AES-GCM takes about 16 KB at most.
     The default time limit grows by a second for each MiB.
     """
-    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
-    made = session.hsmctl.keys.encryption.encrypt(
-        choice.single_token(name.uri), name, read_parts(file, seconds), how, seconds=seconds
-    )
+    name = KeyName.parse(key)
+    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
+    made = session.hsmctl.keys.encryption.encrypt(replicas, name, read_parts(file, seconds), how, seconds=seconds)
     short = f"a random IV of {how.iv_size} bytes can repeat, which reveals the data; {GCM_IV_BYTES} bytes are usual"
     warnings = (short,) if how.iv_size < GCM_IV_BYTES else ()
     return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
@@ -120,10 +119,9 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
-    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
-    made = session.hsmctl.keys.encryption.decrypt(
-        choice.single_token(name.uri), name, read_parts(file, seconds), how, seconds=seconds
-    )
+    name = KeyName.parse(key)
+    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
+    made = session.hsmctl.keys.encryption.decrypt(replicas, name, read_parts(file, seconds), how, seconds=seconds)
     return session.show(DECRYPTED, write_pieces(key, how.algorithm, out, made, secret=True))
 
 

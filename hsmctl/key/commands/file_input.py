@@ -51,7 +51,7 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
                     return
     except TimeoutError:
         what = f"cannot read {'standard input' if path == '-' else path} to its end"
-        raise Unreachable(what, f"the time limit of {seconds:g} s is over", "allow more time with --timeout") from None
+        raise Unreachable(what, "the time limit is over", "allow more time with --timeout") from None
     except OSError as error:
         raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error
 

@@ -103,8 +103,10 @@ def generate_key(
     session.hsmctl.break_glass = break_glass
     session.hsmctl.check_may_write()
     session.check_account(cluster)
-    replicas = TokenChoice(session=session, cluster=cluster, name=replica, seconds=deadline).whole_cluster()
-    made = session.hsmctl.key.generate(replicas, spec, seconds=deadline, allow_duplicate=allow_duplicate)
+    choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
+    made = session.hsmctl.key.generate(
+        choice.whole_cluster(), spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
+    )
     code = ExitCode.PARTIAL if made.missing_on else ExitCode.OK
     return session.show(
         MADE,

@@ -177,7 +177,7 @@ def show_imported(
     wanted: ImportOptions | None = None,
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
-    seen = session.hsmctl.key.seen((key,), choice.whole_cluster(), seconds=choice.left)
+    seen = session.hsmctl.key.seen((key,), choice.whole_cluster(), seconds=choice.seconds)
     row = key_row(key, fingerprint=seen.fingerprint(key))
     shown = ImportedKey(key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on)
     code = ExitCode.PARTIAL if seen.missing_on else ExitCode.OK

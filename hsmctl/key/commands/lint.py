@@ -7,6 +7,7 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
+from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.lint_view import LINT, lint_document
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
@@ -76,7 +77,8 @@ def lint_keys(
     )
     replicas = choice.replicas()
     listing = session.hsmctl.key.list(replicas, seconds=choice.seconds)
-    verdict = session.hsmctl.keys.lint.judge(listing, replicas, wanted)
+    with ended_after(choice.seconds):
+        verdict = session.hsmctl.keys.lint.judge(listing, replicas, wanted)
     high = any(finding.rule.severity is RuleSeverity.HIGH for finding in verdict.findings)
     open_ = ExitCode.PARTIAL if verdict.unjudged else ExitCode.OK
     context = session.hsmctl.context

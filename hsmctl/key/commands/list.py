@@ -76,7 +76,7 @@ def list_keys(
     session: Session, cluster: str | None, on: str | None, terms: str, sort: str, limit: int | None, deadline: float
 ) -> int:
     """List the keys that the context's user sees."""
-    choice = TokenChoice(session=session, cluster=cluster, name=on, seconds=deadline)
+    choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
     return session.show(LIST, _list(choice, terms, sort, limit))
 
 

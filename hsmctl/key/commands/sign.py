@@ -143,11 +143,10 @@ def verify_file(
     session: Session, choice: TokenChoice, key: str, file: str, signature: str, options: SignatureOptions
 ) -> int:
     """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
-    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
+    name = KeyName.parse(key)
+    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     raw = read_all(signature, "signature", choice.seconds)
-    why = session.hsmctl.keys.use.why_invalid(
-        choice.single_token(name.uri), name, read_parts(file, seconds), raw, options, seconds=seconds
-    )
+    why = session.hsmctl.keys.use.why_invalid(replicas, name, read_parts(file, seconds), raw, options, seconds=seconds)
     checked = SignatureChecked(key=key, fits=why is None, why=why)
     return session.show(CHECKED, checked, code=ExitCode.OK if checked.fits else ExitCode.NO)
 
@@ -155,11 +154,10 @@ def verify_file(
 def _sign(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
-    name, seconds = KeyName.parse(key), time_for(file, choice.seconds)
+    name = KeyName.parse(key)
+    replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     check_new_file(out)
-    made = session.hsmctl.keys.use.sign(
-        choice.single_token(name.uri), name, read_parts(file, seconds), options, seconds=seconds
-    )
+    made = session.hsmctl.keys.use.sign(replicas, name, read_parts(file, seconds), options, seconds=seconds)
     if out is not None:
         with new_file(out) as stream:
             stream.write(made.signature)

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import functools
-import time
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import click
@@ -32,13 +31,12 @@ class TokenChoice:
     session: Session
     cluster: str | None
     name: str | None
-    seconds: float
-    began: float = field(default_factory=time.monotonic)
+    time_limit: float
 
     @property
-    def left(self) -> float:
-        """Seconds of the time limit that are left; at least a sixth of it, because a prompt may have used them."""
-        return max(self.seconds / 6, self.began + self.seconds - time.monotonic())
+    def seconds(self) -> float:
+        """What is left of the time limit; at least a sixth of it, because a prompt may have used it up."""
+        return max(self.time_limit / 6, self.time_limit - self.session.lived())
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.
@@ -161,7 +159,7 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def call(session: Session, *, cluster: str | None, on: str | None, deadline: float, **typed: object) -> int:
-        choice = TokenChoice(session=session, cluster=cluster, name=on, seconds=deadline)
+        choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
         return function(session, choice=choice, **typed)
 
     for option in (
