@@ -67,9 +67,7 @@ async def confirm_and_apply(place: PlaceScreen, window: WaitWindow, make: Callab
 
     facade = place.survey.hsmctl
     try:
-        plan = await window.wait(
-            call(lambda: facade.operations.hindered(facade.warned(make())), seconds=PLAN_SECONDS)
-        )
+        plan = await window.wait(call(lambda: facade.operations.hindered(facade.warned(make())), seconds=PLAN_SECONDS))
     except HsmctlError as error:
         place.warn(error_text(error))
         return False

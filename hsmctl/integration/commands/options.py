@@ -14,9 +14,9 @@ from hsmctl.base.errors import UsageError
 from hsmctl.cli.session import Session
 from hsmctl.integration.rules.integration import HsmLibrary, Product
 from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions
-from hsmctl.key.commands.token_options import read_all
+from hsmctl.key.commands.file_input import read_all
 
-_LARGEST = 1 << 20
+_READ_SECONDS = 60.0
 
 
 def _text(*names: str, metavar: str, says: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
@@ -118,7 +118,7 @@ def _options(typed: dict[str, Any], source: CertificateSource) -> IntegrationOpt
 
 
 def _read(path: str) -> bytes:
-    if data := read_all(path, _LARGEST, "certificate"):
+    if data := read_all(path, "certificate", _READ_SECONDS):
         return data
     raise UsageError(path, "the file is empty", "give a certificate, as PEM or DER")
 
