@@ -26,6 +26,8 @@ _PLACES = {
     "integration": "integration",
     "operation": "operation",
     "lab": "lab",
+    "team": "team",
+    "metrics": "metrics",
     "log": "log",
     "hsm": "hsm",
 }

@@ -37,6 +37,14 @@ def _of_estate(noun: str, survey: ContextSession) -> PlaceScreen | None:
             from hsmctl.screens.places.integration import IntegrationScreen
 
             return IntegrationScreen(survey)
+        case "team":
+            from hsmctl.screens.places.team import TeamScreen
+
+            return TeamScreen(survey)
+        case "metrics":
+            from hsmctl.screens.places.metrics import MetricsScreen
+
+            return MetricsScreen(survey)
         case "log":
             from hsmctl.screens.places.log import LogScreen
 

@@ -26,9 +26,7 @@ SYNC = UiCommand(
 KEY = UiCommand(
     name="key", help="browse a cluster's keys", key="K", label="keys", noun=True, takes=ArgumentKind.CLUSTER,
 )  # fmt: skip
-OPERATION = UiCommand(
-    name="operation", help="show changes made from this machine and their progress", key="x", noun=True
-)
+OPERATION = UiCommand(name="operation", help="show changes and their progress", key="x", noun=True)
 NET = UiCommand(
     name="net", help="show which client can reach which HSM", key="n", noun=True, takes=ArgumentKind.CLUSTER
 )
@@ -64,8 +62,10 @@ RECOVERY = UiCommand(
     takes=ArgumentKind.CLUSTER,
 )
 INTEGRATION = UiCommand(name="integration", help="check the servers and programs that use keys", key="W", noun=True)
+TEAM = UiCommand(name="team", help="show the shared state and who holds which lock", noun=True)
+METRICS = UiCommand(name="metrics", help="show the alerts for Prometheus and save its files", noun=True)
 LAB = UiCommand(name="lab", help="show the lab; inject faults, play scenarios", key="L", noun=True, available=in_lab)
-LOG = UiCommand(name="log", help="show the journal of this machine", key="l", noun=True)
+LOG = UiCommand(name="log", help="show the journal", key="l", noun=True)
 ATTENTION = UiCommand(
     name="attention", help="list all findings, each with its next step", key="exclamation_mark", noun=True
 )
@@ -96,6 +96,8 @@ NOUNS = (
     RECOVERY,
     INTEGRATION,
     OPERATION,
+    TEAM,
+    METRICS,
     LAB,
     LOG,
 )

@@ -73,6 +73,8 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "operation": ("", "▸ operation"),
     "lab": ("", "▸ lab"),
     "integration": ("", "▸ integrations"),
+    "team": ("", "no shared state"),
+    "metrics": ("", "▸ metrics"),
     "log": ("", "▸ log"),
 }
 """Commands of every screen, run on the cluster screen."""
@@ -159,6 +161,12 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         **{verb: ("", f"integration {verb}") for verb in ("apply", "plan", "guide")},
         "remove_integration": ("", "integration remove"),
     },
+    "team": {
+        "verify_journal": ("", "journal verify"),
+        "break_lock": ("", "team unlock"),
+        **{name: ("", f"team {name}") for name in ("offline", "online")},
+    },
+    "metrics": {name: ("", f"metrics {name}") for name in ("rules", "targets", "dashboard", "container")},
     "log": {},
 }
 """The other commands, by screen."""

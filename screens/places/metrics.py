@@ -1,0 +1,131 @@
+"""The alerts that hsmctl ships for Prometheus, with the findings that meet their conditions now."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import ClassVar
+
+from hsmctl.screens.places.place import Description, PlaceScreen
+from hsmctl.screens.state.command import UiCommand, form_command
+from hsmctl.screens.state.command_list import DESCRIBE
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import fact_lines
+from hsmctl.screens.widgets.facts import Fact
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.table import Table
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.status.rules.alerts import FINDING_ALERTS, FindingAlert
+from hsmctl.status.rules.finding import StatusFinding, StatusSeverity
+
+FILES = tuple(
+    form_command(name, f"show or save {what}", "metrics", name, changes=False)
+    for name, what in (
+        ("rules", "the alert rules for Prometheus"),
+        ("targets", "the target list for Prometheus"),
+        ("dashboard", "the dashboard for Grafana"),
+        ("container", "the container file of an exporter"),
+    )
+)
+_WORST_FIRST = (Mark.BAD, Mark.ATTENTION, Mark.UNREADABLE, Mark.REPORTED)
+
+
+@dataclass(frozen=True, slots=True)
+class AlertCondition:
+    """An alert and the findings that meet its condition, each with the name of its cluster."""
+
+    alert: FindingAlert
+    met: tuple[tuple[str, StatusFinding], ...]
+    unknown: bool
+    """Whether something that the alert is about was not read."""
+
+    @property
+    def mark(self) -> Mark:
+        """Its symbol."""
+        if any(finding.severity is StatusSeverity.CRITICAL for _, finding in self.met):
+            return Mark.BAD
+        return Mark.ATTENTION if self.met else Mark.UNREADABLE if self.unknown else Mark.REPORTED
+
+    @property
+    def state(self) -> str:
+        """Whether the condition is met."""
+        return counted(len(self.met), "finding") if self.met else "unknown" if self.unknown else "not met"
+
+
+COLUMNS: tuple[TableColumn[AlertCondition], ...] = (
+    TableColumn(heading=("ALERT",), text=lambda each: each.alert.name, width=25),
+    TableColumn(
+        heading=("CONDITION",),
+        text=lambda each: each.state,
+        draw=lambda each: (sign(each.mark), (f" {each.state}", TextRole.PLAIN)),
+        sort_key=lambda each: _WORST_FIRST.index(each.mark),
+        width=13,
+    ),
+    TableColumn(heading=("FIRES IF",), text=lambda each: each.alert.summary, role=TextRole.MUTED, width=24, grows=True),
+)
+
+
+class MetricsScreen(PlaceScreen):
+    """The alerts about the clusters of one context and region."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (*PlaceScreen.commands, *FILES)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, *FILES[:2])
+
+    def __init__(self, survey: ContextSession) -> None:
+        self.alerts: Table[AlertCondition] = Table(COLUMNS, lambda each: each.alert.name, id="alerts")
+        super().__init__(survey, ("fleet", "metrics"), self.alerts)
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the status was read."""
+        return self.estate.status_read_at
+
+    @property
+    def selected_id(self) -> str | None:
+        """The name of the selected alert."""
+        return self.alerts.current.alert.name if self.alerts.current else None
+
+    def body(self) -> ComposeResult:
+        """Alerts and details."""
+        yield self.alerts
+        yield self.detail
+
+    def show(self) -> None:
+        """Show the alerts, worst first."""
+        found = (_condition(alert, self.estate) for alert in FINDING_ALERTS)
+        self.alerts.show(sorted(found, key=lambda each: _WORST_FIRST.index(each.mark)))
+        self.detail.draw(self._detail)
+
+    def describe(self, width: int) -> Description | None:
+        """The selected alert in full."""
+        found = self.alerts.current
+        return (found.alert.name, fact_lines(_facts(found), width)) if found else None
+
+    def _detail(self, room: Size) -> list[Spans]:
+        return fact_lines(_facts(self.alerts.current), room.width) if self.alerts.current else []
+
+
+def _condition(alert: FindingAlert, estate: FleetState) -> AlertCondition:
+    found = [(cluster_name(each.cluster), finding) for each in estate.statuses.values() for finding in each.findings]
+    unread = estate.clusters is None or any(each.cluster_id not in estate.statuses for each in estate.clusters)
+    unknown = any(each.topic in alert.topics and each.severity is StatusSeverity.UNKNOWN for _, each in found)
+    met = tuple((name, finding) for name, finding in found if alert.matches(finding))
+    return AlertCondition(alert, met, unread or unknown or bool(estate.error or estate.status_error))
+
+
+def _facts(condition: AlertCondition) -> Iterator[Fact]:
+    alert = condition.alert
+    for place, (name, finding) in enumerate(condition.met):
+        yield "" if place else "now", f"{name}: {finding.says}"
+    yield "fires if", f"{alert.summary}, for {alert.after}"
+    for place, severity in enumerate(alert.severities):
+        yield "" if place else "query", alert.expression(severity)
+    yield "runbook", "hsmctl help runbook"

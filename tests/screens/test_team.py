@@ -1,0 +1,34 @@
+"""The places of teams and fleets: locks and operations of other machines, and the conditions of alerts."""
+
+from stage import opened, staged
+from team_world import TeamWorld
+from world import CLUSTER, ZONES, World, three_hsms
+
+from hsmctl.base.errors import Denied
+
+
+async def test_the_work_of_another_machine_is_shown_until_the_bucket_fails(tmp_path):
+    team = TeamWorld()
+    other = team.hsmctl(folder=tmp_path / "a")
+    events = other.operations.apply(other.hsm.plan_add(three_hsms(), ZONES[:1], {}), other.playbook("cluster"))
+    next(events)
+    async with staged(team.hsmctl(folder=tmp_path / "b"), (120, 40)) as stage:
+        await stage.press("x")
+        await stage.sees_line("add 1 HSM", "running")
+        stage.app.go("team", None)
+        await stage.sees_line(CLUSTER, "held")
+        team.bucket.down = True
+        await stage.press("r")
+        await stage.sees("no answer", "cannot be used")
+        assert "No machine holds a lock" not in stage.text
+    events.close()
+
+
+async def test_an_alert_about_what_was_not_read_is_unknown():
+    world = World()
+    world.estate.stores_error = Denied("kms:DescribeCustomKeyStores denied")
+    async with opened(world, size=(120, 40)) as stage:
+        stage.app.go("metrics", None)
+        await stage.sees_line("CloudHsmUnknown", "1 finding")
+        await stage.sees_line("CloudHsmKeyStore", "unknown")
+        await stage.sees_line("CloudHsmHsmFailed", "not met")
