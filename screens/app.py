@@ -139,6 +139,7 @@ class HsmctlApp(SessionApp):
         The style sheets of later screens are read now: Textual parses everything again for each late one.
         """
         self.stylesheet.read_all([PLACE_CSS, WINDOW_CSS])
+        self.stylesheet.update_nodes(self.screen.query("ToastRack"))
         if self._heeds:
             self.gc_tuning.start(self)
             self.set_timer(1.0, self._load_screens)
@@ -167,6 +168,8 @@ class HsmctlApp(SessionApp):
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
         """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
         self._visit(Location(noun, cluster, item or None))
+        if item:
+            self.place.table.select_when_listed(item)
 
     def go_up(self, depth: int) -> None:
         """Show the screen that the first `depth` names of the current path lead to, and close those below it."""
@@ -196,9 +199,8 @@ class HsmctlApp(SessionApp):
                 self.pop_screen()
         else:
             place.noun = where.noun
+            place.table.select_when_listed(where.item)
             self.push_screen(place)
-        if where.item is not None:
-            self.place.table.select_when_listed(where.item)
 
     def _create(self, where: Location) -> PlaceScreen | None:
         noun, cluster, item = where

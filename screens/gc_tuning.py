@@ -31,6 +31,7 @@ class GcTuning:
         """Apply the settings; only for a process that runs nothing but the UI."""
         sys.setswitchinterval(SWITCH)
         gc.freeze()
+        gc.enable()
         gc.set_threshold(YOUNG, 1_000_000, 1_000_000)
         app.set_interval(QUIET, self.collect_when_idle)
 

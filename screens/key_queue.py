@@ -18,6 +18,8 @@ from textual.app import App
 from textual.dom import DOMNode
 from textual.events import Callback, Key, Paste
 
+BURST = 0.05
+"""Keys that follow each other within this many seconds are one burst."""
 LONGEST_WAIT = 3.0
 """Seconds after which the next key is delivered although a widget is still busy."""
 
@@ -28,14 +30,17 @@ class KeyQueue:
     def __init__(self, app: App[Any], deliver: Callable[[Key | Paste], Awaitable[None]]) -> None:
         self._app, self._deliver = app, deliver
         self._waiting: deque[Key | Paste] = deque()
+        self._deaf_until = 0.0
         self._ready: DOMNode | None = None
         """The screen that is known to have set its focus."""
 
     async def put(self, event: Key | Paste) -> None:
         """Deliver a key in its turn. Escape cancels a wait, and with it the keys typed ahead."""
         if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._covered:
-            self.drop()
+            self._waiting.clear()
             await self._deliver(event)
+        elif event.time < self._deaf_until:
+            self._deaf_until = event.time + BURST
         else:
             self._waiting.append(event)
             await self.flush()
@@ -54,7 +59,9 @@ class KeyQueue:
                     await _handled(node)
 
     def drop(self) -> None:
-        """Forget the waiting keys, because the window they were meant for will not open."""
+        """Forget the waiting keys and the rest of their burst, because the window they were meant for will not open."""
+        if self._waiting:
+            self._deaf_until = self._waiting[-1].time + BURST
         self._waiting.clear()
 
     @property

@@ -17,6 +17,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
 from hsmctl.cli.output import Output
+from hsmctl.cli.parameters import current_names
 from hsmctl.cli.root import MODULES, complaint
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Shared, Verb
@@ -99,7 +100,7 @@ def _field(parameter: click.Parameter) -> Field:
     flag = isinstance(parameter, click.Option) and parameter.is_flag
     return Field(
         name=str(parameter.name),
-        option=max(parameter.opts, key=len) if option else "",
+        option=current_names(parameter)[-1] if option else "",
         spellings=tuple(parameter.opts) if option else (),
         kind=FieldKind.FLAG if flag else _kind(parameter.type),
         help=(parameter.help or "") if isinstance(parameter, click.Option) else "",

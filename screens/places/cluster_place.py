@@ -39,7 +39,7 @@ class ClusterPlaceScreen(PlaceScreen):
     def tick(self) -> None:
         """Update the ages in the summary too."""
         super().tick()
-        if self.is_current:
+        if self.on_top:
             self.verdict.update()
 
     async def action_hold(self, reason: str = "") -> None:

@@ -229,8 +229,8 @@ class CommandScreen(Screen[None]):
         elif command and arguments and not (command.takes or command.form or command.noun):
             event.asked.refuse(f"{command.name} takes no argument")
         else:
+            self.set_focus(event.asked.origin or self.table)
             await event.asked.remove()
-            self._take_keyboard()
             if command:
                 remembered = self.hsmctl_app.remembered
                 self.hsmctl_app.remember(replace(remembered, lines=remembered.with_line(event.line)))

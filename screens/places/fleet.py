@@ -32,6 +32,7 @@ from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult
 from textual.containers import Vertical
+from textual.events import DescendantFocus
 from textual.geometry import Size
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ class FleetScreen(OverallScreen):
             (), lambda cluster: cluster.cluster_id, id="clusters", empty=fleet_empty.ASKING
         )
         self.attention: Table[Problem] = Table((), lambda problem: problem.identity, id="attention")
+        self._on_problems = False
         self.calm = Detail(id="calm")
         self.lanes = Detail(id="lanes")
         super().__init__(several, ("fleet",), self.clusters)
@@ -64,8 +66,8 @@ class FleetScreen(OverallScreen):
 
     @property
     def problem(self) -> Problem | None:
-        """The selected problem, while the list of problems has the focus."""
-        return self.attention.current if self.attention.has_focus else None
+        """The selected problem, if the list of problems had the focus last."""
+        return self.attention.current if self._on_problems else None
 
     @property
     def selected_id(self) -> str | None:
@@ -142,6 +144,12 @@ class FleetScreen(OverallScreen):
             self.action_describe()
         else:
             self.hsmctl_app.go("cluster", self.cluster)
+
+    def on_descendant_focus(self, event: DescendantFocus) -> None:
+        """Note which list is meant; a command line or a window does not change that."""
+        if isinstance(event.widget, Table) and self._on_problems != (event.widget is self.attention):
+            self._on_problems = event.widget is self.attention
+            self.detail.update()
 
     def _detail(self, room: Size) -> Iterable[Spans]:
         """The selected cluster, or why there is none."""

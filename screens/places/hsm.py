@@ -19,7 +19,7 @@ from hsmctl.screens.state.command_list import CHECK, DESCRIBE, NET, REMOVE, REPL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.hsm_problem import problems_of_hsm
-from hsmctl.screens.state.hsm_series import HsmHistory, read_history
+from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
 from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
@@ -63,7 +63,7 @@ class HsmScreen(ClusterPlaceScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, CHECK, NET, SESSIONS)
 
     def __init__(self, survey: ContextSession, cluster: Cluster, hsm_id: str) -> None:
-        self._hsm_id, self._span, self._sessions = hsm_id, timedelta(hours=1), False
+        self._hsm_id, self._span, self._sessions = hsm_id, USUAL_SPAN, False
         self._history: HsmHistory | HsmctlError | None = None
         self._paths: Reachability | HsmctlError | None = None
         self._tail = AuditTail()
@@ -117,7 +117,7 @@ class HsmScreen(ClusterPlaceScreen):
 
     def follow(self) -> None:
         """Read new entries of the audit log, unless refreshing is paused."""
-        if self.is_current and self.hsmctl_app.every and not self.busy:
+        if self.on_top and self.hsmctl_app.every and not self.busy:
             self._read_log()
 
     def describe(self, width: int) -> Description | None:
@@ -161,7 +161,7 @@ class HsmScreen(ClusterPlaceScreen):
     async def _read_history(self) -> None:
         try:
             self._history = await call(
-                partial(read_history, self.survey.hsmctl, self.cluster, self._hsm_id, self._since)
+                partial(read_history, self.survey.hsmctl, self.cluster, [self._hsm_id], self._since)
             )
         except HsmctlError as error:
             self._history = error
@@ -202,8 +202,6 @@ class HsmScreen(ClusterPlaceScreen):
         return lines + (note_lines(sign(Mark.UNREADABLE), self._tail.gap, room.width) if self._tail.gap else [])
 
     def _plots(self, room: Size) -> list[Spans]:
-        if isinstance(self._history, HsmctlError):
-            return note_lines(sign(Mark.UNREADABLE), f"the metrics are UNKNOWN: {self._history}", room.width)
         return (
             history_plots(self._history, room)
             if self._history

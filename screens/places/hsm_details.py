@@ -21,7 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 
 _IN_A_ROW = 3
-_NAME, _VALUE = 15, 18
+_NAME, _VALUE = 15, 20
 """Widths of the texts beside a plot of one line."""
 
 
@@ -31,11 +31,13 @@ def hsm_description(cluster: Cluster, hsm: Hsm, estate: FleetState, width: int) 
     return [*wrong, *([()] if wrong else []), *fact_lines(hsm_facts(hsm), width)]
 
 
-def history_plots(history: HsmHistory, room: Size) -> list[Spans]:
+def history_plots(history: HsmHistory | HsmctlError, room: Size) -> list[Spans]:
     """Draw the measures side by side, or a line for each if there is little room."""
+    if isinstance(history, HsmctlError):
+        return note_lines(sign(Mark.UNREADABLE), f"the metrics are UNKNOWN: {history}", room.width)
     if room.width < 100 or room.height < 12:
         return [_line(series, history, room.width) for series in history.series]
-    size = Size(room.width // _IN_A_ROW, room.height // 2 - 1)
+    size = Size(room.width // _IN_A_ROW, (room.height - 1) // 2)
     plots = [_plot(series, history, size) for series in history.series]
     return [*in_columns(plots[:_IN_A_ROW], size.width), (), *in_columns(plots[_IN_A_ROW:], size.width)]
 
@@ -68,12 +70,12 @@ def _latest(series: HsmSeries, now: datetime) -> Spans:
     last, unit = series.samples[-1], " °C" if series.name == "temperature" else ""
     value = ("yes" if last.value else "no") if series.alarm else f"{last.value:,.0f}{unit}"
     its = TextRole.BAD if series.alarm and last.value else TextRole.PLAIN
-    return (f" {value:>6}", its), (f" {age(now, last.at)} ago", TextRole.MUTED)
+    return (f" {value:>6}", its), (f" · {age(now, last.at)} ago", TextRole.MUTED)
 
 
 def client_lines(known: Reachability | HsmctlError | None, hsm_id: str, width: int) -> Iterator[Spans]:
     """Show whether each client reaches the HSM, worst first."""
-    yield (" CLIENTS", TextRole.STRONG), ("   by AWS's configuration; :probe tests", TextRole.MUTED)
+    yield (" CLIENTS", TextRole.STRONG), ("   by configuration; :probe tests", TextRole.MUTED)
     if known is None:
         yield from note_lines(sign(Mark.PENDING), "reading the network")
     elif isinstance(known, HsmctlError):

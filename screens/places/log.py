@@ -146,7 +146,7 @@ class LogScreen(PlaceScreen):
     def tick(self) -> None:
         """Update the ages in the table too."""
         super().tick()
-        if self.is_current:
+        if self.on_top:
             self.table.redraw()
 
     def action_open(self) -> None:

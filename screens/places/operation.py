@@ -95,7 +95,7 @@ class OperationScreen(PlaceScreen):
     def tick(self) -> None:
         """Update the ages in the table too."""
         super().tick()
-        if self.is_current:
+        if self.on_top:
             self.table.redraw()
             self.detail.update()
 

@@ -4,29 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
+from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.places.fleet_empty import ASKING, UNKNOWN, no_cluster_lines
 from hsmctl.screens.places.fleet_table import cluster_columns, topic_column, worst_first
+from hsmctl.screens.places.hsm_details import history_plots
 from hsmctl.screens.places.overall_place import OverallScreen
 from hsmctl.screens.places.overview_panels import Overview
 from hsmctl.screens.places.place import Description
+from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_problems import hsm_mark
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ATTENTION, FILTER, HSM, OPEN
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.state.short_names import cluster_name, zone_names
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, sign
 from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.table import Table
+from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
 from hsmctl.status.rules.finding import StatusTopic
 
 
@@ -37,6 +43,7 @@ class OverviewScreen(OverallScreen):
 
     def __init__(self, several: SessionGroup) -> None:
         self.clusters: Table[Cluster] = Table(_columns(several), lambda it: it.cluster_id, id="overview", empty=ASKING)
+        self._plotted: tuple[Cluster, HsmHistory | HsmctlError] | None = None
         self._panels: tuple[Sequence[Cluster], Size, list[Spans]] | None = None
         """The panels and what they were made for, so that moving the cursor does not make them again."""
         super().__init__(several, ("fleet", "overview"), self.clusters)
@@ -67,6 +74,38 @@ class OverviewScreen(OverallScreen):
         if estate.answered:
             self.clusters.set_empty_text(UNKNOWN if estate.clusters is None else no_cluster_lines(self.survey))
             self.clusters.show(worst_first(estate.clusters or (), estate))
+        if self._plotted is None and not self.busy:
+            self.reload()
+
+    def reload(self) -> None:
+        """Read the metrics of the selected cluster."""
+        if self.cluster and self.cluster.hsms:
+            self._read_history(self.cluster)
+
+    def action_refresh(self) -> None:
+        """Read everything again, and plot the selected cluster."""
+        super().action_refresh()
+        self.reload()
+
+    @work(group="history", exclusive=True)
+    async def _read_history(self, cluster: Cluster) -> None:
+        facade, hsms = self.survey.hsmctl, [hsm.hsm_id for hsm in cluster.hsms]
+        try:
+            self._plotted = (
+                cluster,
+                await call(partial(read_history, facade, cluster, hsms, facade.clock.now() - USUAL_SPAN)),
+            )
+        except HsmctlError as error:
+            self._plotted = cluster, error
+        self._panels = None
+        self.detail.update()
+
+    def _plots(self, room: Size) -> list[Spans]:
+        if self._plotted is None or room.height < 8:
+            return []
+        cluster, history = self._plotted
+        says = f"   {cluster_name(cluster)}, highest value of its HSMs"
+        return [(), ((" LAST HOUR", TextRole.STRONG), (says, TextRole.MUTED)), *history_plots(history, room - (0, 2))]
 
     def describe(self, width: int) -> Description | None:
         """The facts of the selected cluster."""
@@ -84,6 +123,7 @@ class OverviewScreen(OverallScreen):
             found = [each for each in self._several.problems if not each.cluster or each.cluster.cluster_id in ids]
             more = [(), ((" ATTENTION", TextRole.STRONG),), *problem_lines(found[: room.height], room.width)]
             lines += more if found and len(lines) + len(more) <= room.height else []
+            lines += self._plots(room - (0, len(lines) + 2))
             self._panels = shown, room, with_legend(lines, room.width, room.height)
         return self._panels[2]
 

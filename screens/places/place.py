@@ -63,6 +63,7 @@ class PlaceScreen(RefreshingScreen):
 
     CSS_PATH: ClassVar[CSSPathType | None] = PLACE_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    BLANK = True  # its widgets cover it, so Textual need not draw it at every key
     HORIZONTAL_BREAKPOINTS = _WIDTHS
     VERTICAL_BREAKPOINTS = _HEIGHTS
 
@@ -150,7 +151,7 @@ class PlaceScreen(RefreshingScreen):
         super().update_data(estate)
         if self._later and not self._unknown:
             later, self._later = self._later, None
-            if self.is_current:
+            if self.on_top:
                 self.action_go(*later)
 
     def action_go(self, noun: str, name: str = "") -> None:

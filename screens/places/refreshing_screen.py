@@ -50,6 +50,11 @@ class RefreshingScreen(CommandScreen):
         """Show new data."""
 
     @property
+    def on_top(self) -> bool:
+        """Whether only windows are above it. A covered screen must not redraw: Textual would repaint everything."""
+        return next((each for each in reversed(self.app.screen_stack) if not each.is_modal), None) is self
+
+    @property
     def busy(self) -> bool:
         """Whether the screen is waiting for data of its own, or for a window of a change."""
         return any(worker.node is self and not worker.is_finished for worker in self.workers)
@@ -69,7 +74,7 @@ class RefreshingScreen(CommandScreen):
 
     def update_header(self) -> None:
         """Update the header and the key line."""
-        if self.is_current:
+        if self.on_top:
             app, old = self.hsmctl_app, age(self.survey.hsmctl.clock.now(), self.data_time)
             self._header.show(
                 self.path, self.survey, old, app.several, paused=not app.every, late=len(app.background_commands.titles)
@@ -81,7 +86,7 @@ class RefreshingScreen(CommandScreen):
 
     def catch_up(self, _: object = None) -> None:
         """Show the newest data once, however many results have arrived, and reload what is outdated."""
-        if not (self.is_current and self.is_attached):
+        if not (self.on_top and self.is_attached):
             return
         if self._estate_shown is not self.estate:
             self._estate_shown = self.estate
@@ -94,8 +99,9 @@ class RefreshingScreen(CommandScreen):
 
     def tick(self) -> None:
         """Update the ages; called every second."""
-        self.catch_up()
-        self.update_header()
+        if self.on_top:
+            self.catch_up()
+            self.update_header()
 
     def on_screen_resume(self) -> None:
         """Catch up on what happened while another screen was shown."""

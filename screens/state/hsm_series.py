@@ -1,9 +1,9 @@
-"""What was measured of one HSM over time: CloudWatch's metrics, and the checks made on this machine."""
+"""What was measured of HSMs over time: CloudWatch's metrics, and the checks made on this machine."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.sync.rules.history import PastCheck
 from hsmctl.token.rules.hsm_limits import limits
 
+USUAL_SPAN = timedelta(hours=1)
 SECONDS = 20.0
 """Time limit for all sources."""
 _METRICS = {
@@ -32,7 +33,7 @@ _CHECKS = "check failed"
 
 
 class HsmSeries(NamedTuple):
-    """The values of one measure, oldest first."""
+    """The values of one measure, oldest first; of the same minute, the highest last."""
 
     name: str
     samples: Sequence[Sample]
@@ -54,10 +55,10 @@ class HsmHistory(NamedTuple):
     series: tuple[HsmSeries, ...]
 
 
-def read_history(hsmctl: Hsmctl, cluster: Cluster, hsm_id: str, since: datetime) -> HsmHistory:
+def read_history(hsmctl: Hsmctl, cluster: Cluster, hsm_ids: Sequence[str], since: datetime) -> HsmHistory:
     """Read all measures at once, on a thread; one that fails hides no other."""
     names, clock = (*_METRICS, _CHECKS), hsmctl.clock
-    read = partial(_read, hsmctl, cluster, hsm_id, since)
+    read = partial(_read, hsmctl, cluster, hsm_ids, since)
     found = {
         name: HsmSeries(name, (), outcome.error) if isinstance(outcome, Failed) else outcome.value
         for name, outcome in each(names, read, clock=clock, deadline=clock.monotonic() + SECONDS)
@@ -65,25 +66,27 @@ def read_history(hsmctl: Hsmctl, cluster: Cluster, hsm_id: str, since: datetime)
     return HsmHistory(since, clock.now(), tuple(found[name] for name in names))
 
 
-def _read(hsmctl: Hsmctl, cluster: Cluster, hsm_id: str, since: datetime, name: str) -> HsmSeries:
+def _read(hsmctl: Hsmctl, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str) -> HsmSeries:
     if name == _CHECKS:
         checks = hsmctl.history.checks(cluster.cluster_id, since)
-        return HsmSeries(name, tuple(_failures(checks, hsm_id)), absent="no check in this period; c checks")
+        return HsmSeries(name, tuple(_failures(checks, hsm_ids)), absent="no check in this period")
     span = hsmctl.clock.now() - since
-    samples = hsmctl.ports.metrics.samples(cluster.cluster_id, [hsm_id], _METRICS[name], span).get(hsm_id, ())
+    found = hsmctl.ports.metrics.samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)
+    samples = [one for of_hsm in found.values() for one in of_hsm]
     if name == "users":  # CloudWatch counts the users that can still be created
         samples = [Sample(one.at, limits(cluster.hsm_type).users - one.value) for one in samples]
+    samples.sort(key=lambda one: (one.at, one.value))
     unpublished = name == "temperature" and cluster.hsm_type != HSM1  # user guide, hsm-metrics-cw
     return HsmSeries(
         name, samples, absent=f"not published by {cluster.hsm_type}" if unpublished else "no value in this period"
     )
 
 
-def _failures(checks: Sequence[PastCheck], hsm_id: str) -> Iterator[Sample]:
+def _failures(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[Sample]:
     """Yield 1 for each failed check, else 0. Where HSMs cannot be asked one by one, the cluster's result counts."""
     for check in checks:
-        own = next((replica for replica in check.replicas if replica.name == hsm_id), None)
-        if own is not None:
-            yield Sample(check.at, float(own.keys is None or own.wrong > 0))
+        own = [replica for replica in check.replicas if replica.name in hsm_ids]
+        if own:
+            yield Sample(check.at, float(any(replica.keys is None or replica.wrong for replica in own)))
         elif not check.replicas:
             yield Sample(check.at, float(not check.well))

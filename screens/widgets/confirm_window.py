@@ -66,6 +66,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self._possible = possible
         self._told = Static("", markup=False)
         self._apply = Button("Apply", id="apply", compact=True, variant="error" if plan.destructive else "primary")
+        self._mismatch = Static("", markup=False)
         self._typed = Input(id="typed", compact=True)
 
     def compose(self) -> ComposeResult:
@@ -82,7 +83,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
                 yield Static(content([_stuck(self._plan)]), markup=False)
             if self._wanted and self._possible:
                 yield Static(content([self._asking()]), markup=False)
-                yield self._typed
+                yield Horizontal(self._typed, self._mismatch, id="confirmation")
             with Horizontal(id="answers"):
                 yield Button("Cancel", id="cancel", compact=True)
                 if self._possible:
@@ -123,6 +124,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
     def _judge(self) -> None:
         """Show the waived conditions, and enable the Apply button once nothing is missing."""
         plan = self.plan
+        self._mismatch.update("", layout=False)
         self._told.update(content(plan_lines(plan, min(_WINDOW, self.app.size.width) - _FRAME, self._done)))
         self._apply.disabled = bool(plan.unmet) or not self._matches
 
@@ -148,7 +150,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             return
         if event.input is self._typed and not self._matches:
             typed = f"{event.value} does not match" if event.value else "nothing was typed"
-            self.notify(f"{typed}; type {self._wanted} to confirm", severity="warning", markup=False)
+            self._mismatch.update(content([((f"{typed}; type {self._wanted} to confirm", TextRole.BAD),)]))
+            self._typed.select_all()
         self.set_focus(missing[0] if missing else self._apply)
 
     @on(Button.Pressed, "#cancel")

@@ -149,14 +149,6 @@ def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
     ]
 
 
-def cut_lines(lines: Sequence[Spans], height: int, *, elsewhere: str = "a taller terminal shows them") -> list[Spans]:
-    """Cut lines to this height. The last line says how many are missing, and `elsewhere` where to see them."""
-    if len(lines) <= height:
-        return list(lines)
-    kept = list(lines[: max(0, height - 1)])
-    return [*kept, ((f" … {counted(len(lines) - len(kept), 'more line')}: {elsewhere}", TextRole.MUTED),)]
-
-
 def side_by_side(left: Iterable[Spans], right: Iterable[Spans], width: int) -> list[Spans]:
     """Put two blocks side by side; the left one gets this width."""
     return [(*fit_spans(own, width), *other) for own, other in zip_longest(left, right, fillvalue=())]

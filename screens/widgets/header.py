@@ -45,7 +45,8 @@ class Header(Widget):
     ) -> None:
         """Show these values; redraw only if something has changed."""
         facts = tuple(self._parts(survey, age, several, late, paused=paused))
-        self.set_classes(_accent(survey.hsmctl.context))
+        if not self.has_class(accent := _accent(survey.hsmctl.context)):
+            self.set_classes(accent)
         if (tuple(path), facts) != (self._path, self._facts):
             self._path, self._facts = tuple(path), facts
             self.refresh()

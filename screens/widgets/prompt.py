@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import accumulate
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.widgets.completion import Completion
 from hsmctl.screens.widgets.glyph import Span, TextRole, content
+from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Horizontal, Vertical
 from textual.content import Content
+from textual.events import Click
 from textual.message import Message
+from textual.widget import Widget
 from textual.widgets import Static
 
 if TYPE_CHECKING:
@@ -128,11 +132,14 @@ class CommandLine(Vertical):
         from textual.widgets import Input
 
         super().__init__()
+        self.origin: Widget | None = None
+        """The table that had the focus before, if any."""
         self._says = says
         self._completion = Completion(complete)
         self._history = (*history, "")
         self._recalled = len(history)
         self._beginning = beginning
+        self._offered: Sequence[str] = ()
         self._candidates = Static("", classes="candidates", markup=False)
         self._input = Input(compact=True, select_on_focus=False)
 
@@ -153,6 +160,7 @@ class CommandLine(Vertical):
 
     def take_keyboard(self) -> None:
         """Take the focus at once."""
+        self.origin = self.screen.focused if isinstance(self.screen.focused, Table) else None
         self.screen.set_focus(self._input)
 
     def refuse(self, why: str) -> None:
@@ -183,6 +191,15 @@ class CommandLine(Vertical):
         event.stop()
         self.post_message(self.Entered(self, event.value.strip()))
 
+    def on_click(self, event: Click) -> None:
+        """Take the clicked completion; run it if it is already in the line."""
+        ends = accumulate(len(line.rpartition(" ")[2]) + 2 for line in self._offered)
+        line = next((line for line, end in zip(self._offered, ends, strict=True) if event.screen_x < end), None)
+        if line and event.widget is self._candidates:
+            if line == self._input.value:
+                self.post_message(self.Entered(self, line))
+            self._put(line)
+
     def _put(self, line: str) -> None:
         self._input.value = line
         self._input.cursor_position = len(line)
@@ -196,4 +213,5 @@ class CommandLine(Vertical):
         spans += [(f"{gap}{does}", TextRole.PLAIN)] if does else []
         if not first and not does:
             spans = [("unknown command; esc cancels", TextRole.MUTED)]
-        self._candidates.update(content([spans]))
+        self._candidates.update(content([spans]), layout=False)
+        self._offered = self._completion.offer(line)

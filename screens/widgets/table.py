@@ -130,7 +130,7 @@ class Table(TableView[Item], can_focus=True):
 
     def select_when_listed(self, identity: Hashable) -> None:
         """Select an item now or as soon as it is listed, unless the cursor is moved before."""
-        self._awaited = lambda each: each == identity
+        self._awaited = None if identity is None else lambda each: each == identity
         self._select_awaited()
 
     def select_next_new(self) -> None:

@@ -90,6 +90,14 @@ class TableView(ScrollView, Generic[Item]):
         """Draw a line of the heading, a row, or the text for an empty table."""
         return self._at(y, self.scroll_offset.y)
 
+    def watch_scroll_y(self, old_value: float, new_value: float) -> None:
+        """Redraw the rows, and the scrollbar only when it moves visibly: it costs more than all rows."""
+        step = max(1, self.virtual_size.height // max(1, 2 * self.size.height))
+        if self.show_vertical_scrollbar:
+            self.vertical_scrollbar.position = new_value if new_value >= self.max_scroll_y else new_value // step * step
+        if round(old_value) != round(new_value):
+            self.refresh(self.size.region)
+
     def _at(self, y: int, scrolled: int) -> Strip:
         """Return a line; `scrolled` is the number of rows above the first visible one."""
         if y < self._head_height:

@@ -41,8 +41,8 @@ def main() -> None:
         return
     first_frame()
     for scene, what in (
-        ("matrix", "matrix of 32 x 16,666 = 533,312 cells (goal 20 ms)"),
-        ("keys", "key browser of 16,666 rows (goal 20 ms)"),
+        ("matrix", "matrix of 32 x 16,666 = 533,312 cells (goal 16 ms)"),
+        ("keys", "key browser of 16,666 rows (goal 16 ms)"),
         ("hang", "matrix while an HSM hangs for 60 s and AWS throttles (goal 50 ms)"),
     ):
         keys(scene, what)
@@ -59,7 +59,7 @@ def first_frame(pairs: int = 15) -> None:
         our, their = (statistics.median(column[place] for column in columns) for columns in zip(*taken, strict=True))
         print(
             f"first frame, {what}: {our * 1000:.0f} ms, bare Textual: {their * 1000:.0f} ms, "
-            f"ratio {ratio:.2f} (goal 1.3)"
+            f"ratio {ratio:.2f} (goal 1.2)"
         )
 
 

@@ -49,7 +49,7 @@ async def test_every_size_shows_the_header_and_the_keys(size: tuple[int, int]) -
             await stage.sees(f"fleet ▸ lab ▸ {place}")
             lines = stage.text.splitlines()
             assert "LAB" in lines[0]
-            assert "filter" in lines[-1]
+            assert "actions" in lines[-1]
             assert all(cell_len(line) <= size[0] for line in lines)
 
 

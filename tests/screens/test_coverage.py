@@ -43,7 +43,7 @@ async def test_what_agrees_is_reported_with_its_scope() -> None:
         await stage.sees("visible: unproven", "PER HSM inferred")
         await stage.sees_line("token keys", "5")
         await stage.sees_line("free users", "1,020")
-        await stage.press("escape")
+        await stage.press("minus")
         await stage.sees_line("ACTIVE", "no difference seen")
 
 
@@ -66,7 +66,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         await stage.sees("hsmctl user repair app_user")
         await stage.press("d")
         await stage.sees("repair")
-        await stage.press("escape", "escape")
+        await stage.press("escape", "minus")
         await stage.sees_line("✖ lab", "user app_user: missing on some HSM")
         assert stage.text.count("token keys by count: 4 on") == 1
 

@@ -40,7 +40,7 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
         await stage.sees_line("! 5  initialize the cluster", "next")
         await stage.sees("certificate, SHA-256", "trust anchor, SHA-256")
         await stage.pilot.resize_terminal(80, 24)
-        await stage.sees_line("… ", "more lines: press d")
+        await stage.sees_line("… ", "more lines: ] scrolls down")
         await stage.pilot.resize_terminal(120, 40)
         await stage.pilot.press("enter")
         await stage.sees("cluster init submit")

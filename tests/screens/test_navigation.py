@@ -1,0 +1,135 @@
+"""Commands work from every screen, screens stay current, and each finding leads to its HSM."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+from hsmctl.screens import password_asker
+from hsmctl.screens.client_shell import ssh_command
+from hsmctl.screens.places.all_commands import commands_by_screen
+from hsmctl.screens.state.background_threads import start, wait_for
+from hsmctl.screens.state.command_list import ADD
+from hsmctl.screens.state.hints import UI_NAMES, ui_hint
+from hsmctl.screens.state.typed_arguments import typed_values
+from hsmctl.screens.widgets.plot import bar_lines, over_time
+from stage import NEVER, opened, staged
+from textual.events import Key
+from timeline_world import logged
+from world import HSMS, NOW, World, aes
+
+from hsmctl.access.user_steps import UserSteps
+from hsmctl.aws.metric_values import Sample
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.cli.form_runner import form
+from hsmctl.lab_client.ports import LabFault
+
+
+def burst(stage, text):
+    names = {"\r": "enter", ":": "colon", "/": "slash", " ": "space", "-": "minus", "!": "exclamation_mark"}
+    for character in text:
+        stage.app.post_message(Key(names.get(character, character), character))
+
+
+async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
+    world = World()
+    world.estate.sick = {HSMS[2]}
+    async with opened(world) as stage:
+        await stage.pilot.click(offset=(stage.text.index("! 1"), 0))
+        await stage.sees("▸ attention", f":replace {HSMS[2]}")
+        burst(stage, "\r")
+        await stage.sees(f"▸ {HSMS[2]}", f"✖ {HSMS[2]} is ACTIVE", "not published by hsm2m", "] scrolls down")
+        await stage.sees_line("unhealthy", "█", "yes")
+        await stage.settle()
+        world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]
+        stage.app.place.follow()
+        await stage.press(*["right_square_bracket"] * 2)
+        await stage.sees("carol", "security group")
+        await stage.pilot.click(offset=(stage.text.index("lab"), 0))
+        await stage.sees("ZONE")
+        assert stage.app.place.selected_id == HSMS[2]
+        assert "unhealthy" in str(stage.app.place.describe(80)[1][0])
+        burst(stage, "-")
+        await stage.sees(f"▸ {HSMS[2]}")
+
+
+async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_path):
+    async with staged(World().hsmctl(folder=tmp_path)) as stage:
+        burst(stage, "a")
+        await stage.sees_line(":create", "type :arm first")
+        burst(stage, "l:arm\r:scale x y\rq")
+        await stage.sees("▸ log", "unexpected argument y")
+        await stage.settle()
+        assert stage.app.return_code is None
+        await stage.enter("add 2")
+        await stage.sees("add 2 HSMs")
+
+
+async def test_a_filter_begins_anew_and_a_command_does_not_return_to_it():
+    async with opened() as stage:
+        burst(stage, "/x\r/lab\r:stop\rv")
+        await stage.sees("▸ overview", "CAPACITY")
+        assert stage.app.screen_stack[0].table.counts == (1, 1)
+
+
+async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outside():
+    world = World()
+    async with opened(world) as stage:
+        await stage.press("K")
+        await stage.sees("db-kek-004")
+        stage.app.place.table.select_next_new()
+        world.tokens.held[HSMS[0]].append(aes("newer"))
+        world.clock.sleep(NEVER)
+        stage.app.place.tick()
+        await stage.sees_line("label", "newer")
+        world.tokens.held[HSMS[0]].pop()
+        world.faults.inject(LabFault(name="node-down", hsm=HSMS[1]), None)
+        stage.app.look()
+        await stage.misses("newer")
+
+
+async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
+    async with opened() as stage:
+        ask = password_asker(stage.app)
+        answer = start(lambda: UserSteps._new_password(SimpleNamespace(ask=ask), "bob"))
+        await stage.sees("new password of bob")
+        burst(stage, "abc\r")
+        await stage.sees("8 to 32")
+        burst(stage, "abcdefgh\rx\r")
+        await stage.sees("entries differ")
+        burst(stage, "12345678\r" * 2)
+        assert (await wait_for(answer, 60)).reveal() == "12345678"
+
+
+def test_arguments_are_those_of_the_command_line():
+    assert typed_values(form(ADD.form), "2 us-east-1a web", ADD.shorthand) == {
+        "count": ["2"],
+        "zones": ["us-east-1a"],
+        "cluster": ["web"],
+    }
+    assert typed_values(form(("key", "delete")), "a 'b c' --now old") == {"keys": ["a", "b c"], "now": ["old"]}
+
+
+@pytest.mark.parametrize("text", ["--region x", "--dry-run", "'open", "des9", "aes --label a --label b", "aes c d"])
+def test_other_arguments_are_refused_and_not_ignored(text):
+    with pytest.raises(UsageError, match="key generate"):
+        typed_values(form(("key", "generate")), text)
+
+
+def test_hints_name_commands_that_exist():
+    assert set(UI_NAMES.values()) <= {command.name for _, command in commands_by_screen()}
+    assert all(form(path.split()) for path in UI_NAMES if path not in ("cluster init", "lab fault"))
+    assert ui_hint("hsmctl sync hold release c").endswith("(here :release)")
+
+
+def test_a_plot_keeps_peaks_and_shows_no_missing_value_as_zero():
+    samples = [Sample(NOW + timedelta(minutes=minute), value) for minute, value in ((0, 9), (1, 2), (5, 0))]
+    (line,) = bar_lines(over_time(samples, NOW, NOW + timedelta(minutes=6), 3), 1)
+    assert "".join(text for text, _ in line) == "█·▁"
+
+
+def test_the_host_of_a_shell_is_never_an_option():
+    command = ssh_command(ClientEntry(name="a", host="-x", user="ops", port=2222), None)
+    assert (command[:5], command[-2:]) == (["ssh", "-l", "ops", "-p", "2222"], ["--", "-x"])
