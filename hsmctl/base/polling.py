@@ -34,7 +34,8 @@ def until(
     deadline = clock.monotonic() + limit.total_seconds()
     while not done(value := look()):
         if clock.monotonic() >= deadline:
-            raise Unreachable(says(value), f"not finished after {limit}", "AWS continues by itself; check again later")
+            waited = timedelta(seconds=max(0, round(limit.total_seconds())))
+            raise Unreachable(says(value), f"not finished after {waited}", "AWS continues by itself; check again later")
         yield says(value)
-        clock.sleep(every)
+        clock.sleep(max(0.0, min(every, deadline - clock.monotonic())))
     return value

@@ -43,7 +43,7 @@ _SYNONYMS = {"describe": "show"}
 """Verbs that every noun also understands, unless it has one of this name."""
 _UNUSED_WAY = "hsmctl.unused_way"
 """The key in the context of click for the parameter that a command line does not use."""
-_REPEATING = frozenset({"wait", "watch", "serve", "canary"})
+_REPEATING = frozenset({"watch", "serve"})
 """Verbs whose time limit does not count for the whole command."""
 
 

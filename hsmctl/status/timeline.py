@@ -17,6 +17,7 @@ from hsmctl.change.ports import Journal
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.ports import AuditLog
 from hsmctl.status.ports import CloudTrail, CloudTrailEvents
+from hsmctl.status.rules.journal_events import of_journal
 from hsmctl.status.rules.timeline import (
     CLOUDTRAIL_DELAY,
     CloudTrailEvent,
@@ -26,7 +27,6 @@ from hsmctl.status.rules.timeline import (
     TimelineEvent,
     changes_by_others,
     is_about,
-    of_journal,
     of_stream,
     of_trail,
     timeline,

@@ -24,6 +24,8 @@ MAX_KEYS = 3
 """The largest number of test keys in one run."""
 LABEL = "hsmctl-canary-"
 """The start of every test key's label."""
+CLEANUP_SECONDS = 30.0
+"""Time limit for destroying a test key on all replicas."""
 _LOOK_SECONDS = 0.2
 _MADE, _GONE = "canary-intended", "canary-gone"
 
@@ -147,10 +149,11 @@ class CanaryService:
 
     def _destroy(self, name: Identity, replicas: Sequence[Replica]) -> bool:
         """Destroy the test key on every replica that lists it. Returns whether it existed and is now gone."""
-        gone, found = True, False
+        gone, found, end = True, False, self.clock.monotonic() + CLEANUP_SECONDS
         for replica in replicas:
             try:
-                with self.tokens.open(replica, self.login(replica), self.clock.monotonic() + 30) as token:
+                halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
+                with self.tokens.open(replica, self.login(replica), halfway) as token:
                     for key in _matching(token.inventory(), name):
                         found = True
                         token.objects.destroy(key)
@@ -158,7 +161,7 @@ class CanaryService:
                 gone = False
         gone = gone and not any(
             isinstance(reading.outcome, Failed) or _matching(reading.outcome.value, name)
-            for reading in self.sync.readings(replicas, seconds=30)
+            for reading in self.sync.readings(replicas, seconds=end - self.clock.monotonic())
         )
         if gone:
             self.journal.append(_GONE, {"label": name.label.hex(), "id": name.key_id.hex()})

@@ -87,7 +87,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     rows: list[FindingRow] = []
     seen: dict[str, list[str]] = {}
     names = hosts or facade.client.clients.names()
-    for name, outcome in facade.client.check(found, names, seconds=deadline):
+    for name, outcome in facade.client.check(found, names, seconds=max(1.0, deadline - session.lived())):
         if not isinstance(outcome, Failed):
             seen[f"client {name}"] = [f"client {name}: {one.says}" for one in outcome.value if one.level is Worth.BAD]
         rows += [_silent(name, outcome)] if isinstance(outcome, Failed) else map(_row, outcome.value)

@@ -89,7 +89,7 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
         moving = any(hsm.state.endswith("in_progress") for hsm in each.hsms)
         return each.state == state and not moving
 
-    waited(session, service.waiting(found.cluster_id, done, deadline))
+    waited(session, service.waiting(found.cluster_id, done, deadline - session.lived()))
     session.out.say(f"{found.cluster_id} is {state}")
     return ExitCode.OK
 

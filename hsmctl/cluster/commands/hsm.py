@@ -108,7 +108,7 @@ def replace_hsm(
 def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
     """Wait until every HSM of a cluster is ACTIVE."""
     service = session.hsmctl.cluster
-    found = waited(session, service.waiting(service.only(cluster).cluster_id, all_active, deadline))
+    found = waited(session, service.waiting(service.only(cluster).cluster_id, all_active, deadline - session.lived()))
     return session.show(LIST, hsm_rows(found), region=found.region)
 
 

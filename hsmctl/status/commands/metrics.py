@@ -24,7 +24,7 @@ from hsmctl.cli.verb import Noun, Seconds, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
 from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
-from hsmctl.status.commands.status import regions_of
+from hsmctl.status.commands.status import HOST, regions_of
 from hsmctl.status.commands.systemd_units import print_units
 from hsmctl.status.commands.targets import (
     ADDRESS,
@@ -65,6 +65,7 @@ class MetricsWritten:
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
 @click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit of a collection.")
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
+@HOST
 @REGIONS
 @CONTEXTS
 @click.option("--count", type=click.IntRange(min=1), help="Stop after this many collections.")
@@ -93,6 +94,7 @@ def serve_metrics(
     rate: int,
     log_format: str,
     *,
+    host: bool,
     probe_only: bool,
 ) -> int:
     """Serve metrics to Prometheus until Ctrl-C or SIGTERM; by default only on this machine.
@@ -103,8 +105,8 @@ def serve_metrics(
     """
     address, port = _parse_listen_address(listen)
     log = log_as_json().log if log_format == "json" else lambda _, text: session.out.say(text)
-    service = None if probe_only else _service(session, regions, contexts, max_age, deadline)
-    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), seconds=deadline)
+    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
+    service = None if probe_only else _service(session, regions, contexts, options)
     probes = probes_of(session, places_of(session, regions, contexts), options, exporters, every=every, rate=rate)
 
     def families() -> tuple[MetricFamily, ...]:
@@ -128,10 +130,18 @@ def serve_metrics(
     "--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit; what is missing then is unknown."
 )
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
+@HOST
 @REGIONS
 @CONTEXTS
 def write_metrics(
-    session: Session, out: Path, deadline: float, max_age: float, regions: str | None, contexts: str | None
+    session: Session,
+    out: Path,
+    deadline: float,
+    max_age: float,
+    regions: str | None,
+    contexts: str | None,
+    *,
+    host: bool,
 ) -> int:
     """Write a file for the node exporter's textfile collector, in one step.
 
@@ -140,7 +150,9 @@ def write_metrics(
     """
     if out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
-    service = _service(session, regions, contexts, max_age, deadline)
+    left = max(1.0, deadline - session.lived())
+    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=left)
+    service = _service(session, regions, contexts, options)
     found = service.collect()
     series = session.hsmctl.exporter.write(out, service.families())
     written = MetricsWritten(
@@ -167,16 +179,13 @@ noun = Noun(
 )
 
 
-def _service(
-    session: Session, regions: str | None, contexts: str | None, max_age: float, deadline: float
-) -> MetricsService:
-    wish = StatusOptions(oldest_backup=timedelta(seconds=max_age), seconds=deadline)
+def _service(session: Session, regions: str | None, contexts: str | None, wish: StatusOptions) -> MetricsService:
     facade = session.hsmctl
     return MetricsService(
         clock=facade.clock,
         regions=regions_of(session, regions, contexts, wish),
         environment=facade.context.kind,
-        seconds=deadline + _GRACE,
+        seconds=wish.seconds + _GRACE,
     )
 
 

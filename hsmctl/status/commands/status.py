@@ -12,6 +12,8 @@ from hsmctl.cli.verb import Seconds, verb
 from hsmctl.status.commands.status_output import VIEW, document
 from hsmctl.status.status import RegionReader, StatusOptions, read_regions
 
+HOST = click.option("--host", is_flag=True, help="Also read users, quorum and trust anchors through a client host.")
+
 
 @verb(
     "status",
@@ -24,7 +26,7 @@ from hsmctl.status.status import RegionReader, StatusOptions, read_regions
 )
 @click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
-@click.option("--host", is_flag=True, help="Also read users, quorum and trust anchors through a client host.")
+@HOST
 @click.option("--no-reach", is_flag=True, help="Do not check whether clients reach the HSMs.")
 @click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
 @click.option("--contexts", metavar="C1,C2", help="Contexts to check.")

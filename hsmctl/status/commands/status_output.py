@@ -11,7 +11,7 @@ from hsmctl.base.marks import GRADES, Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.status.rules.fact_findings import LAST_CHECK
+from hsmctl.status.rules.earlier_findings import LAST_CHECK
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.status import RegionReader, RegionStatus

@@ -1,15 +1,37 @@
-"""Findings that other commands made lately about what `status` did not ask."""
+"""Findings from what earlier commands left in the history and the journal."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
 from hsmctl.base.evidence import Ok
-from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.facts import Facts, LastCheck
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.known_problems import KEYS, POLICIES, RECENT, USERS, KnownProblem, seen_in
 
+LAST_CHECK = "sync check"
+"""What the finding about the last sync check is about."""
 _TOPICS = {USERS: StatusTopic.USERS, POLICIES: StatusTopic.USERS, KEYS: StatusTopic.KEYS}
+
+
+def of_last_check(last: LastCheck | None) -> Iterator[StatusFinding]:
+    """Result of the last sync check, with its age."""
+    if last is None:
+        return
+    says = f"last sync check: {last.says}"
+    severity = StatusSeverity.OK if last.well else StatusSeverity.CRITICAL
+    if last.verdict in ("incomplete", "unknown"):
+        severity = StatusSeverity.UNKNOWN
+    yield StatusFinding(
+        topic=StatusTopic.KEYS,
+        severity=severity,
+        brief=last.verdict,
+        says=says,
+        about=LAST_CHECK,
+        at=last.at,
+        time=last.at,
+        way_out="" if last.well else "hsmctl sync check",
+    )
 
 
 def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterator[StatusFinding]:
@@ -30,7 +52,7 @@ def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterato
             )
 
 
-def of_journal(losses: Sequence[str]) -> Iterator[StatusFinding]:
+def of_journal_losses(losses: Sequence[str]) -> Iterator[StatusFinding]:
     """With a damaged journal it is unknown whether an operation is open."""
     for says in losses:
         yield StatusFinding(

@@ -12,15 +12,13 @@ from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.hold import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
-from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
+from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, CoverageFinding, EvidenceKind
 from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity as Coverage
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
-LAST_CHECK = "sync check"
-"""What the finding about the last sync check is about."""
 EXPIRES_SOON = timedelta(days=30)
 NEARLY, FULL = 80, 95
 """Percent of a limit that cause a warning and a critical finding (80: user guide, hsm-metrics-cw)."""
@@ -52,26 +50,6 @@ def of_health(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
         yield StatusFinding(
             topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="healthy", says=says, about="health", at=at
         )
-
-
-def of_last_check(last: LastCheck | None) -> Iterator[StatusFinding]:
-    """Result of the last sync check, with its age."""
-    if last is None:
-        return
-    says = f"last sync check: {last.says}"
-    severity = StatusSeverity.OK if last.well else StatusSeverity.CRITICAL
-    if last.verdict in ("incomplete", "unknown"):
-        severity = StatusSeverity.UNKNOWN
-    yield StatusFinding(
-        topic=StatusTopic.KEYS,
-        severity=severity,
-        brief=last.verdict,
-        says=says,
-        about=LAST_CHECK,
-        at=last.at,
-        time=last.at,
-        way_out="" if last.well else "hsmctl sync check",
-    )
 
 
 def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[StatusFinding]:

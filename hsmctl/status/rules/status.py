@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state, of_type, of_zones
-from hsmctl.status.rules.earlier_findings import of_journal, of_known_problems
+from hsmctl.status.rules.earlier_findings import of_journal_losses, of_known_problems, of_last_check
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
@@ -26,7 +26,6 @@ from hsmctl.status.rules.fact_findings import (
     of_health,
     of_hold,
     of_key_stores,
-    of_last_check,
     of_operations,
     of_reach,
     of_sessions,
@@ -93,7 +92,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
         *of_type(facts.cluster, facts.at),
         *_findings_from(StatusTopic.HOLD, "holds", facts.hold, of_hold),
         *_findings_from(StatusTopic.OPERATION, "operations", facts.open_operations, of_operations),
-        *_findings_from(StatusTopic.OPERATION, "operations", facts.journal_losses, of_journal),
+        *_findings_from(StatusTopic.OPERATION, "operations", facts.journal_losses, of_journal_losses),
         *_findings_from(StatusTopic.KEYS, "last check", facts.known_problems, partial(of_known_problems, facts)),
     ]
     order = list(StatusSeverity)

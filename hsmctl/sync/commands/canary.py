@@ -34,7 +34,13 @@ class SyncCanary:
 @verb("canary", "hsmctl --lab sync canary", "hsmctl --lab sync canary --count 3 -o nagios", checks=True)
 @click.argument("cluster", required=False)
 @click.option("--count", type=click.IntRange(1, MAX_KEYS), default=1, show_default=True, help="Number of test keys.")
-@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit for each key.")
+@click.option(
+    "--deadline",
+    type=Seconds(),
+    default="30s",
+    show_default=True,
+    help="Time limit for each key; destroying it has 30s more.",
+)
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def canary_sync(session: Session, cluster: str | None, count: int, deadline: float, break_glass: str) -> int:
     """Create a test key, wait until every HSM has it, and destroy it.

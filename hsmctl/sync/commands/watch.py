@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TypeVar
 
@@ -83,6 +83,8 @@ def watch_sync(
         now = session.hsmctl.clock.now()
         code = found.exit_code
         rows = (_failed(found, now),) if isinstance(found, HsmctlError) else tuple(_row(each, now) for each in news)
+        if isinstance(found, Report) and session.hsmctl.context.clients:
+            rows = tuple(map(_keys_only, rows))
         session.show(WATCH, rows)
         session.out.flush()
     return code
@@ -132,6 +134,12 @@ def _row(change: SyncChange, now: datetime) -> ChangeRow:
         after=change.after,
         says=change.says,
     )
+
+
+def _keys_only(row: ChangeRow) -> ChangeRow:
+    """A verdict on replicas says what a check through a client host would add."""
+    says = f"{row.says}; not asked: users and policies, hsmctl sync check --via host asks"
+    return replace(row, says=says) if row.kind == SyncChangeKind.VERDICT else row
 
 
 def _failed(error: HsmctlError, now: datetime) -> ChangeRow:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel
@@ -16,9 +18,13 @@ def cluster_checks(
     """Checks a cluster at each call, each time within this limit."""
     facade = session.hsmctl
 
-    def check() -> CoverageReport:
+    def find() -> Cluster:
         session.check_account(cluster)
-        found, until = facade.cluster.only(cluster), facade.clock.monotonic() + seconds
+        return facade.cluster.only(cluster)
+
+    def check() -> CoverageReport:
+        until = facade.clock.monotonic() + seconds
+        found = within(find, "AWS", clock=facade.clock, deadline=until)
         return facade.evidence.check_and_record(found, asked, deadline=until)
 
     return check
