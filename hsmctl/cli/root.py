@@ -209,7 +209,7 @@ def complaint(error: click.ClickException) -> UsageError:
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"
     message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
-    near = _nearest(error, context)
+    message, near = " ".join(map(str.strip, message.splitlines())), _nearest(error, context)
     return UsageError(
         path.removeprefix("hsmctl").strip() or "command line",
         f"{message[:1].lower()}{message[1:]}".rstrip("."),
