@@ -173,9 +173,9 @@ class BackupService:
             Action.WAIT_COPY: Runner(self._wait_copy),
             Action.DELETE_BACKUP: Runner(self._delete, self._deleted),
             Action.RESTORE_BACKUP: Runner(self._restore, self._restored),
-            # These set a value, so they can be repeated without looking first.
+            # It sets a value, so it can be repeated without looking first.
             Action.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
-            Action.SHARE_BACKUP: Runner(self._share, lambda *_: None),
+            Action.SHARE_BACKUP: Runner(self._share, self._unshared),
         }
         return Playbook(runners, {CAN_BE_DELETED: self._read_spare})
 
@@ -249,6 +249,10 @@ class BackupService:
         yield "calling PutResourcePolicy" if accounts else "calling DeleteResourcePolicy"
         self.backups.share(arn, sharing_policy(arn, accounts) if accounts else None)
         return {}
+
+    def _unshared(self, step: Step, _: Found) -> Found | None:
+        """Done if the policy was to be deleted and is gone. Setting a policy can be repeated."""
+        return None if step.inputs["accounts"] or self.backups.policy(step.inputs["arn"]) else {}
 
     def _read_spare(self, precondition: Precondition, _: Found) -> Precondition:
         return self._spare(self.show(precondition.inputs["backup"]))

@@ -128,7 +128,11 @@ def test_sharing_adds_accounts_and_unsharing_removes_them(tmp_path: Path) -> Non
     assert facade.backup.inspect(OLDER).shared_with == ("444455556666",)
     with pytest.raises(Conflict, match="not shared with 111122223333"):
         facade.backup.plan_unshare(facade.backup.show(OLDER), ["111122223333"])
-    run(facade, facade.backup.plan_unshare(facade.backup.show(OLDER), []))
+    last = facade.backup.plan_unshare(facade.backup.show(OLDER), [])
+    happened = facade.backup.playbook().runners[last.steps[0].action].look
+    assert happened(last.steps[0], {}) is None
+    run(facade, last)
+    assert happened(last.steps[0], {}) == {}
     assert backups.policies == {}
     with pytest.raises(UsageError, match="12 digits"):
         facade.backup.plan_share(facade.backup.show(OLDER), ["0815"])

@@ -34,6 +34,9 @@ class OpenLocks:
         self.held.append(name)
         yield
 
+    def confirm(self, name: str) -> None:
+        assert name in self.held
+
     def holder(self, name: str) -> int | None:
         return None
 

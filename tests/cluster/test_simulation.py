@@ -28,6 +28,14 @@ def test_histories_that_once_failed(kind, events) -> None:
     assert problem(kind, events) == ""
 
 
+@pytest.mark.parametrize("moment", range(20))
+def test_a_laptop_that_sleeps_for_a_day_in_cluster_create_gets_one_cluster(moment, tmp_path) -> None:
+    changes = Changes(tmp_path)
+    changes.play([("laptop closed", moment), ("create", 0)])
+    started = any(record["kind"] == "operation-started" for record in changes.journal.written)
+    assert len(changes.cloud.bought) == started
+
+
 def test_the_shortest_history_shows_why_a_late_answer_matters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Connection, "late_seconds", 0.0)
     events = [("time passes", 3), ("arrives late", 12), ("keys differ", 0), ("add", 0), ("resume", 0), ("scale", 3)]
