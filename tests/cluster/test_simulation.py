@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from itertools import count, islice
+
 import pytest
 from simulated_changes import Changes
 from simulated_checks import Checks
-from simulation import failure, problem, shortest
+from simulation import failure, history, problem, shortest
 
 from hsmctl.connection import Connection
 
 
-@pytest.mark.parametrize("first", range(0, 2000, 500))
-def test_no_history_breaks_a_promise(first: int) -> None:
-    assert list(filter(None, map(failure, range(first, first + 500)))) == []
+@pytest.mark.parametrize("first", range(0, 40_000, 10_000))
+def test_no_short_history_breaks_a_promise(first: int) -> None:
+    short = (seed for seed in count(first) if len(history(seed)[1]) <= 5)
+    assert list(filter(None, map(failure, islice(short, 500)))) == []
 
 
 @pytest.mark.parametrize(

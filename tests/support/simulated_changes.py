@@ -41,10 +41,6 @@ class SetClock(FakeClock):
     def now(self) -> datetime:
         return super().now() + self.ahead
 
-    def sleep(self, seconds: float) -> None:
-        """Waiting for a state looks less often than in AWS, which makes histories faster."""
-        super().sleep(120 if seconds == 15 else seconds)
-
     def jump(self, number: int) -> None:
         self.ahead += timedelta(hours=number - 10)
 
