@@ -9,6 +9,7 @@ from hsmctl.access.registrations import Records, fingerprint, registered_keys
 from hsmctl.base.errors import Conflict
 from hsmctl.base.ports import Clock
 from hsmctl.base.secret import Secret
+from hsmctl.base.text_format import shell_word
 from hsmctl.host.cli_ports import Bundles, SigningKeys
 from hsmctl.host.rules.quorum import ApprovalBundle
 from hsmctl.host.rules.user import Role, check_name
@@ -60,7 +61,9 @@ class SigningService:
         """
         if bundle.approvers and name not in bundle.approvers:
             why = f"the cluster's approvers are {', '.join(bundle.approvers)}"
-            raise Conflict(f"{name} cannot approve", why, f"hsmctl quorum register {name}, then ask for a new bundle")
+            raise Conflict(
+                f"{name} cannot approve", why, f"hsmctl quorum register {shell_word(name)}, then ask for a new bundle"
+            )
         known = {bundle.approvers.get(name, ""), registered_keys(self.records, bundle.cluster_id).get(name, "")} - {""}
         if known and key not in known:
             why = f"{name} registered the key with SHA-256 {' or '.join(each[:16] for each in sorted(known))}…"

@@ -13,7 +13,7 @@ from datetime import timedelta
 from hsmctl.access.registrations import Records, registered_keys
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.ports import Clock
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.cli_ports import Approval, Bundles, Console, ConsoleSession
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, QuorumTopic, approvers
 
@@ -65,7 +65,8 @@ class Approvals:
             )
         for _ in range(MAX_TOKENS):
             bundle = self._request_approval(console, session, request, needed)
-            yield f"{counted(needed, 'approver')} must sign: hsmctl quorum sign {request.path} --user NAME --key FILE"
+            yield f"{counted(needed, 'approver')} must sign: "
+            f"hsmctl quorum sign {shell_word(request.path)} --user NAME --key FILE"
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token

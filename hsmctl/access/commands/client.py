@@ -237,7 +237,9 @@ def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
     if shown:
         yield from table(columns, shown, wide=page.wide, width=page.width)
     yield from dict.fromkeys(f"fix: {row.fix}" for row in shown if row.fix)
-    yield from dict.fromkeys(f"fix all: hsmctl client fix {row.host}" for row in shown if row.fix in _mended(row.host))
+    yield from dict.fromkeys(
+        f"fix all: hsmctl client fix {shell_word(row.host)}" for row in shown if row.fix in _mended(row.host)
+    )
     yield "not asked: whether the HSMs answer; hsmctl net probe asks"
     if found.sync_check:
         yield found.sync_check

@@ -134,7 +134,7 @@ class _Offers:
         if _public_blob(file):
             self.left_out.append(f"{file} is a public key and the agent does not have the private one")
         elif mode & 0o077:  # OpenSSH does not use such a key either
-            self.left_out.append(f"other users can read {file}: chmod 600 {file}")
+            self.left_out.append(f"other users can read {file}: chmod 600 {shell_word(file)}")
         elif (key := self._loaded(file)) and key.asbytes() not in held:
             key.public_blob = None
             for certificate in self._certificates(file):

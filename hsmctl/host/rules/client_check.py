@@ -161,7 +161,7 @@ def _availability_check(entry: ConfiguredCluster) -> _Result:
 
 def _file_mode(component: Component) -> _Result:
     level = ClientLevel.BAD if component.mode & 0o022 else ClientLevel.OK
-    return "mode", level, f"{component.mode:04o}", f"other users can change it: chmod go-w {component.path}"
+    return "mode", level, f"{component.mode:04o}", f"other users can change it: chmod go-w {shell_word(component.path)}"
 
 
 def _addresses(entry: ConfiguredCluster, addresses: Sequence[str]) -> tuple[ClientLevel, str]:
