@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 import warnings
 from collections.abc import Callable
-from functools import cache, cached_property, partial
+from functools import cached_property, partial
 from threading import Lock
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -180,12 +180,13 @@ class Aws:
 
         from botocore.session import Session
 
+        from hsmctl.aws.sdk_caches import with_shared_caches
+
         _shorten_log()
         # botocore asks for the MFA code of a profile; without a terminal it reads the code from the input.
         warnings.simplefilter("ignore", GetPassWarning)
         session = Session(_VARIABLES if self._access_key_id is None else _VARIABLES_OF_THE_LAB, profile=self._profile)
-        session.lazy_register_component("data_loader", lambda: _loader(session.get_config_variable("data_path")))
-        return session
+        return with_shared_caches(session)
 
     def _named_region(self) -> str:
         """The region from the settings, the environment or the profile; empty if none of them has one."""
@@ -242,14 +243,6 @@ class Aws:
             return config
         custom = Config(inject_host_prefix=False, use_fips_endpoint=False, use_dualstack_endpoint=False)
         return config.merge(custom).merge(Config(proxies={}) if self._local else Config())
-
-
-@cache
-def _loader(data_path: str | None) -> object:
-    """One loader of service models for all sessions: the models are most of a session's memory."""
-    from botocore.loaders import create_loader
-
-    return create_loader(data_path)
 
 
 def _shorten_log() -> None:

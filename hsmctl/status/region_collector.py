@@ -47,13 +47,18 @@ class RegionCollector:
     """One region of a context; any thread may use it."""
 
     def __init__(
-        self, labels: Mapping[str, str], reader: Callable[[], BatchReader], clock: Clock, every: float
+        self,
+        labels: Mapping[str, str],
+        reader: Callable[[], BatchReader],
+        clock: Clock,
+        every: float,
+        batch: int = BATCH,
     ) -> None:
-        """`reader` is called when the first request arrives."""
+        """`reader` is called when the first request arrives; it reads up to `batch` clusters at a time."""
         self.labels = labels
         self.listed: Sequence[str] | None = None
         """The clusters of the last listing that succeeded."""
-        self._new_reader, self._clock, self._every = reader, clock, every
+        self._new_reader, self._clock, self._every, self._batch = reader, clock, every, batch
         self._changed = Condition()
         self._asked_at: dict[str, float] = {}
         self._results: dict[str, Collected] = {}
@@ -117,7 +122,7 @@ class RegionCollector:
     def _batch_of(self, names: Sequence[str]) -> list[str]:
         if names[0] == LISTING:
             return [LISTING]
-        return [name for name in names if name != LISTING and self._wait_for(name) <= self._every / 2][:BATCH]
+        return [name for name in names if name != LISTING and self._wait_for(name) <= self._every / 2][: self._batch]
 
     def _still_asked(self) -> list[str]:
         oldest = self._clock.monotonic() - max(FORGET_SECONDS, 2 * self._every)
@@ -151,8 +156,8 @@ class RegionCollector:
         self._log(logging.INFO, f"clusters read: {len(found)}")
         if missing := sorted({*names} - found.keys()):
             self._log(logging.WARNING, f"not found: {', '.join(missing)}")
-        for text in dict.fromkeys(str(error) for each in found.values() for error in each.errors):
-            self._log(logging.WARNING, f"unknown: {text}")
+        for error in {error.why or error.what: error for each in found.values() for error in each.errors}.values():
+            self._log(logging.WARNING, f"unknown: {error}")
         return found
 
     @cached_property

@@ -19,6 +19,7 @@ from hsmctl.status.commands.monitoring_files import OUT, show_file
 from hsmctl.status.pacing import Pacing, RequestQuota
 from hsmctl.status.probes import Probes
 from hsmctl.status.region_collector import RegionCollector
+from hsmctl.status.rules.targets import BATCH
 from hsmctl.status.status import StatusOptions
 
 if TYPE_CHECKING:
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 ADDRESS = "127.0.0.1:9555"
 RATE = 10
 """Requests a second, by default; CloudHSM documents no limit."""
+_BACKUP_PAGES = 4
+"""Requests for the backups of each cluster that must fit into the time limit of a batch."""
 REGIONS = click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
 CONTEXTS = click.option("--contexts", metavar="C1,C2", help="Contexts to check.")
 EXPORTERS = click.option(
@@ -88,11 +91,14 @@ def probes_of(
 ) -> Probes:
     """Probes of these places; `rate` counts for all exporters together."""
     clock, addresses = session.unbound.clock, exporter_addresses(exporters)
-    pacing, regions = Pacing(clock, rate / max(1, len(addresses))), []
+    share = rate / max(1, len(addresses))
+    pacing, regions = Pacing(clock, share), []
+    batch = max(1, min(BATCH, round(share * options.seconds / _BACKUP_PAGES)))
     for place in places:
         context = place.context
         labels = {"environment": str(context.kind), "context": context.name, "region": context.region or ""}
-        regions.append(RegionCollector(labels, partial(_paced_reader, session, place, options, pacing), clock, every))
+        reader = partial(_paced_reader, session, place, options, pacing)
+        regions.append(RegionCollector(labels, reader, clock, every, batch))
     return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses)
 
 
