@@ -65,8 +65,8 @@ class Approvals:
             )
         for _ in range(MAX_TOKENS):
             bundle = self._request_approval(console, session, request, needed)
-            yield f"{counted(needed, 'approver')} must sign: "
-            f"hsmctl quorum sign {shell_word(request.path)} --user NAME --key FILE"
+            command = f"hsmctl quorum sign {shell_word(request.path)} --user NAME --key FILE"
+            yield f"{counted(needed, 'approver')} must sign: {command}"
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token
