@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from importlib.util import find_spec
 from pathlib import Path
@@ -30,6 +31,8 @@ from hsmctl.lab.supervisor_client import SupervisorClient, find
 
 _START_SECONDS = 120.0
 _STOP_SECONDS = 15.0
+_DELETED_AT_ONCE = 8
+"""Folders of HSMs that are deleted in parallel: most of that time is spent waiting for the disk."""
 _BROKEN = {"dead", "unresponsive"}
 _GIVEN_BY_THE_LAB = ("fault_id", "since", "heals")
 """Fields that a fault gets when it is injected."""
@@ -194,6 +197,8 @@ def reset(lab: LabFolder) -> None:
 
     stop(lab)
     ProgramClones(lab).remove_all()
+    with ThreadPoolExecutor(_DELETED_AT_ONCE) as pool:
+        list(pool.map(shutil.rmtree, lab.nodes.glob("*/tokens")))
     for path in lab.everything():
         if path.is_dir():
             shutil.rmtree(path)

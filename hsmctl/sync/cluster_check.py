@@ -13,7 +13,6 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.aws.metric_values import Samples
 from hsmctl.aws.ports import Metrics
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -37,6 +36,7 @@ from hsmctl.sync.rules.cluster_evidence import (
 )
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge, words
 from hsmctl.sync.rules.known_problems import seen_in
+from hsmctl.sync.rules.metric_counts import differs_throughout, latest
 from hsmctl.token.ports import Login
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ class EvidenceService:
         except HsmctlError as error:
             _logger.info("%s was not read: %s", UNHEALTHY, error)
             return evidence
-        return replace(evidence, unhealthy=tuple(name for name, value in _latest(samples).items() if value))
+        return replace(evidence, unhealthy=tuple(name for name, value in latest(samples).items() if value))
 
     def _traced(self, evidence: ClusterEvidence) -> ClusterEvidence:
         """Add the changes that are missing in an HSM's audit log, if the logs can be read."""
@@ -202,8 +202,8 @@ class EvidenceService:
             samples = {name: read(evidence.cluster_id, evidence.active, name, _SPAN) for name in _METRICS}
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.CONTROL, error)
-        lasting = frozenset(name for name, found in samples.items() if _differs_throughout(found))
-        return replace(evidence, counts={name: _latest(found) for name, found in samples.items()}, lasting=lasting)
+        lasting = frozenset(name for name, found in samples.items() if differs_throughout(found))
+        return replace(evidence, counts={name: latest(found) for name, found in samples.items()}, lasting=lasting)
 
     def _host(
         self, evidence: ClusterEvidence, levels: frozenset[EvidenceLevel], host: str | None, *, has_anchors: bool
@@ -280,17 +280,6 @@ def _seems_silent(evidence: ClusterEvidence) -> bool:
 def _traceable(finding: CoverageFinding) -> bool:
     """Whether audit logs can show which HSM causes the finding."""
     return finding.severity is EvidenceSeverity.DRIFT and finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
-
-
-def _latest(samples: Samples) -> Mapping[str, int]:
-    """The latest value of each HSM."""
-    return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
-
-
-def _differs_throughout(samples: Samples) -> bool:
-    """Whether two HSMs differed during the whole period. A short difference is normal after a key was created."""
-    spans = [[each.value for each in values] for values in samples.values() if values]
-    return bool(spans) and max(min(span) for span in spans) > min(max(span) for span in spans)
 
 
 def _reported(evidence: ClusterEvidence, console: Console, *, anchors: bool) -> ClusterEvidence:

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 HSMCTL, PYTHON = (str(ROOT / ".venv" / "bin" / name) for name in ("hsmctl", "python"))
 IMPORT_CLICK = (PYTHON, "-c", "import click")
+sys.stdout.reconfigure(line_buffering=True)
 
 
 class Cost(NamedTuple):
@@ -50,7 +51,7 @@ def total(costs: Sequence[Cost], times: int = 1) -> Cost:
 
 
 def show(what: str, cost: Cost, remark: str = "") -> None:
-    print(f"  {what:<34}{cost}   {remark}".rstrip(), flush=True)
+    print(f"  {what:<34}{cost}   {remark}".rstrip())
 
 
 def show_growth(what: str, size: float, small: Cost, large: Cost) -> None:

@@ -57,10 +57,9 @@ class Effects:
         held = self.lab.node(hsm_id).held
         for path in held.glob("*/*.object"):
             copy = tokens / path.relative_to(held)
+            copy.unlink(missing_ok=True)  # in a backup it can be a link to the file of another one
             if path.stat().st_size:
                 copy.write_bytes(path.read_bytes())
-            else:
-                copy.unlink(missing_ok=True)
 
     def remove_faults(self, hsm_id: str) -> None:
         """Remove faults of a deleted HSM."""

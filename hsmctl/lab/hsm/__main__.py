@@ -89,7 +89,8 @@ def _run_command(node: Node, listener: Listener, name: str, command: Mapping[str
             case "ping":
                 pass
             case "snapshot":
-                node.snapshot(Path(command["destination"]))
+                earlier = command.get("earlier")
+                node.snapshot(Path(command["destination"]), Path(earlier) if earlier else None)
             case "certify":
                 listener.certify()
             case "user":

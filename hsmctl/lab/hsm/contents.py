@@ -6,7 +6,6 @@ A running HSM makes the copy itself; otherwise its folder is read.
 from __future__ import annotations
 
 import logging
-import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +15,8 @@ from hsmctl.lab.folder import LabFolder, NodeFolder, copy_administration, write_
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import copy_tokens
+from hsmctl.lab.hsm.softhsm import file_names
+from hsmctl.lab.hsm.token_copy import copy_tokens
 
 _ANSWER_SECONDS = 10.0
 _BACKUP_SECONDS = 3.0
@@ -39,18 +39,21 @@ class Contents:
         self._lab = lab
         self._running = running
         self._undo_key_faults = undo_key_faults
+        self._last_backups: dict[str, Path] = {}
+        """The tokens in the last backup of each HSM."""
 
     def back_up(self, hsm_id: str, backup_id: str) -> bool:
         """Write the contents of the HSM to the backup with this id; False if the HSM could not be read."""
         unfinished = NodeFolder(self._lab.backups / f".{backup_id}")
         shutil.rmtree(unfinished.path, ignore_errors=True)
         try:
-            self.copy(hsm_id, unfinished, _BACKUP_SECONDS)
+            self.copy(hsm_id, unfinished, _BACKUP_SECONDS, self._last_backups.get(hsm_id))
         except (Unreachable, OSError) as error:
             _log.warning("%s not backed up: %s", hsm_id, error)
             return False
         NodeRecord.read(self._lab.node(hsm_id)).write(unfinished)
-        unfinished.path.replace(self._lab.backups / backup_id)
+        finished = NodeFolder(unfinished.path.replace(self._lab.backups / backup_id))
+        self._last_backups[hsm_id] = finished.tokens
         return True
 
     def clone(self, folder: NodeFolder, record: NodeRecord, origin: str) -> None:
@@ -67,10 +70,12 @@ class Contents:
             write_private(folder.certificate, snapshot.certificate.read_bytes())
         provision.build_clone(folder, record, snapshot)
 
-    def copy(self, origin: str, destination: NodeFolder, seconds: float = _ANSWER_SECONDS) -> None:
+    def copy(
+        self, origin: str, destination: NodeFolder, seconds: float = _ANSWER_SECONDS, earlier: Path | None = None
+    ) -> None:
         """Copy tokens, users, policies and certificate without the effects of key faults.
 
-        `seconds` is the time limit for a running HSM.
+        `seconds` is the time limit for a running HSM; `earlier` as for `copy_tokens`.
 
         Raises:
             Unreachable: the HSM is running but does not answer.
@@ -78,10 +83,10 @@ class Contents:
         """
         source = self._lab.node(origin)
         if process := self._running(origin):
-            seconds += _FILE_SECONDS * sum(len(files) for _, _, files in os.walk(source.tokens))
-            process.call("snapshot", seconds, destination=str(destination.path))
+            seconds += _FILE_SECONDS * sum(len(file_names(token)) for token in source.tokens.glob("*/"))
+            process.call("snapshot", seconds, destination=str(destination.path), earlier=earlier and str(earlier))
         else:
-            copy_tokens(source.tokens, destination.tokens)
+            copy_tokens(source.tokens, destination.tokens, earlier)
             copy_administration(source, destination)
         self._undo_key_faults(origin, destination.tokens)
         if source.certificate.exists():

@@ -13,7 +13,6 @@ from pathlib import Path
 from hsmctl.lab.hsm.key_value import public_keys_alone
 from hsmctl.lab.hsm.softhsm import (
     TOKEN_OBJECT,
-    add_lock_files,
     file_names,
     increase_counter,
     is_complete,
@@ -22,6 +21,7 @@ from hsmctl.lab.hsm.softhsm import (
     object_files,
     read_object,
 )
+from hsmctl.lab.hsm.token_copy import add_lock_files
 
 
 def repair_tokens(tokens: Path, backups: Path, quarantine: Path) -> tuple[str, ...]:

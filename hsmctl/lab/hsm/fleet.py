@@ -16,7 +16,7 @@ from functools import partial
 from ipaddress import IPv4Network
 from typing import Any
 
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.folder import LabFolder, NodeFolder, write_private
@@ -35,7 +35,6 @@ from hsmctl.lab.network.address_plan import free_address
 
 BUILDERS = 4
 """HSMs that are started in parallel; starting one takes CPU time."""
-_COUNT_SECONDS = 1.0
 _log = logging.getLogger(__name__)
 
 
@@ -121,11 +120,7 @@ class Fleet:
 
     def counts(self, hsm_id: str) -> Mapping[str, Any] | None:
         """The HSM's number of `objects` and `sessions`, and its `users`; None if it does not answer."""
-        process = self.running(hsm_id)
-        try:
-            return process.call("counts", _COUNT_SECONDS) if process else None
-        except Unreachable:
-            return None
+        return hsm.counts() if (hsm := self._hsms.get(hsm_id)) else None
 
     def running(self, hsm_id: str) -> NodeProcess | None:
         """The running process of the HSM, or None."""
@@ -187,7 +182,7 @@ class Fleet:
             if hsm.folder.removing.exists():
                 continue
             if hsm.observed() is ProcessState.UNRESPONSIVE:
-                self._resume(hsm)
+                hsm.resume(self._effects.behavior(hsm.place.hsm_id))
             if hsm.state is ProcessState.DEAD:
                 self.start_later(hsm)
 
@@ -262,13 +257,6 @@ class Fleet:
         hsm.start(partial(self.events.handle, hsm.place))
         self.on_change(hsm_id)
         hsm.set_behavior(self._effects.behavior(hsm_id))
-
-    def _resume(self, hsm: ManagedHsm) -> None:
-        """Resume a process that does not answer, unless a fault freezes it; stop it if that does not help."""
-        behavior = self._effects.behavior(hsm.place.hsm_id)
-        hsm.set_behavior(behavior)
-        if not behavior.frozen and hsm.observed() is ProcessState.UNRESPONSIVE:
-            hsm.stop()
 
     def _stop_all(self) -> None:
         hsms = self.hsms()

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
+from typing import Any
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
@@ -18,6 +19,7 @@ from hsmctl.lab.hsm.user import HsmUsers, User
 
 _READY_SECONDS = 60.0
 _ANSWER_SECONDS = 10.0
+_COUNT_SECONDS = 1.0
 _QUIT_SECONDS = 5.0
 _PING_SECONDS = 3.0
 """An HSM answers `ping` between two commands, even if its clients keep it busy; a long command is a snapshot."""
@@ -99,6 +101,19 @@ class ManagedHsm:
             process.tell("delay", seconds=behavior.delay)
             if behavior.frozen:
                 process.signal(signal.SIGSTOP)
+
+    def resume(self, behavior: Behavior) -> None:
+        """Resume a process that does not answer, unless it is to stay frozen; stop it if that does not help."""
+        self.set_behavior(behavior)
+        if not behavior.frozen and self.observed() is ProcessState.UNRESPONSIVE:
+            self.stop()
+
+    def counts(self) -> Mapping[str, Any] | None:
+        """Its number of `objects` and `sessions`, and its `users`; None if it does not answer."""
+        try:
+            return process.call("counts", _COUNT_SECONDS) if (process := self.running) else None
+        except Unreachable:
+            return None
 
     def stop(self) -> None:
         """Stop the process after its current call."""

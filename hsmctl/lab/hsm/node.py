@@ -22,7 +22,8 @@ from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import copy_tokens, module_path, object_files, remove_object
+from hsmctl.lab.hsm.softhsm import module_path, object_files, remove_object
+from hsmctl.lab.hsm.token_copy import copy_tokens
 from hsmctl.lab.hsm.user import HsmUsers, UserRole, Verdict
 from hsmctl.token.rules.hsm_limits import limits
 
@@ -189,10 +190,10 @@ class Node:
         with self._replication:
             self._replication.wait_for(lambda: self._replicated >= number, REPLICATION_SECONDS)
 
-    def snapshot(self, destination: Path) -> None:
-        """Copy tokens, users and policies to a new folder."""
+    def snapshot(self, destination: Path, earlier: Path | None) -> None:
+        """Copy tokens, users and policies to a new folder; `earlier` as for `copy_tokens`."""
         with self.lock:
-            copy_tokens(self.folder.tokens, destination / "tokens")
+            copy_tokens(self.folder.tokens, destination / "tokens", earlier)
             copy_administration(self.folder, NodeFolder(destination))
 
     def _repair(self) -> list[ChangeReport]:

@@ -36,7 +36,6 @@ class NodeProcess:
             [sys.executable, "-P", "-m", "hsmctl.lab.hsm", str(folder)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            start_new_session=True,
         )
         self._commands, self._answers = _pipes(self._process)
         threading.Thread(target=self._read_output, daemon=True).start()

@@ -16,7 +16,8 @@ from pathlib import Path
 from hsmctl.lab.folder import NodeFolder, write_private
 from hsmctl.lab.hsm.limits import check_user_fits
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import TOKEN_OBJECT, add_lock_files, make_token, token_object
+from hsmctl.lab.hsm.softhsm import TOKEN_OBJECT, make_token, token_object
+from hsmctl.lab.hsm.token_copy import add_lock_files
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 

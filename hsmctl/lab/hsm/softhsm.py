@@ -76,9 +76,9 @@ def token_object(*, label: str, serial: str, token_key: bytes, pin: str) -> byte
 def make_token(folder: Path, data: bytes) -> None:
     """Create the folder of an empty token from its `token.object`."""
     folder.mkdir(mode=0o700)
-    _write(folder / "token.lock", b"")
-    _write(folder / "generation", struct.pack(">Q", 1))
-    _write(folder / TOKEN_OBJECT, data)
+    write_file(folder / "token.lock", b"")
+    write_file(folder / "generation", struct.pack(">Q", 1))
+    write_file(folder / TOKEN_OBJECT, data)
 
 
 def file_names(token: Path) -> list[str]:
@@ -106,22 +106,6 @@ def read_file(token: Path, name: str) -> bytes:
         return stream.readall()
 
 
-def copy_tokens(source: Path, target: Path) -> None:
-    """Copy a folder of tokens to a new one, without lock files: a backup needs none. See `add_lock_files`."""
-    target.mkdir(mode=0o700, parents=True)
-    for token in filter(Path.is_dir, source.iterdir()):
-        (copy := target / token.name).mkdir(mode=0o700)
-        for name in ("generation", TOKEN_OBJECT, *object_files(token)):
-            _write(f"{copy}/{name}", read_file(token, name))
-
-
-def add_lock_files(token: Path) -> None:
-    """Create the missing lock files of a token and its objects."""
-    names = set(file_names(token))
-    for name in {f"{name.removesuffix('.object')}.lock" for name in names if name.endswith(".object")} - names:
-        _write(f"{token}/{name}", b"")
-
-
 def read_object(token: Path, name: str) -> StoredObject:
     """Read an object of a token.
 
@@ -145,7 +129,7 @@ def write_object(token: Path, name: str, stored: StoredObject) -> None:
             stored = StoredObject(max(stored.generation, _generation(path)) + 1, stored.attributes)
         lock, temporary = lock_file(token, name), token / f".{name}.new"
         lock.touch(mode=0o600)
-        _write(temporary, serialize(stored))
+        write_file(temporary, serialize(stored))
         _set_owner(token, lock, temporary)
         temporary.replace(path)
         increase_counter(counter)
@@ -216,7 +200,8 @@ def lock_file(token: Path, name: str) -> Path:
     return (token / name).with_suffix(".lock")
 
 
-def _write(path: Path | str, data: bytes) -> None:
+def write_file(path: Path | str, data: bytes) -> None:
+    """Write a file of a token, readable only by its owner."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         while data:
