@@ -7,14 +7,10 @@ from typing import Any
 
 import pytest
 from connectivity import Document, ask, codes, deciding, finding, row, scenario
+from site_links import vpn
 
-from hsmctl.net.rules.finding import Direction, HopKind, NetVerdict
+from hsmctl.net.rules.finding import HopKind, NetVerdict
 from hsmctl.net.rules.finding_code import FindingCode
-
-
-def vpn(document: Document) -> Document:
-    """The one VPN connection."""
-    return row(document, "VpnConnections", "vpn-1")
 
 
 def interface(document: Document) -> Document:
@@ -32,63 +28,6 @@ def with_direct_connect(document: Document) -> Document:
     for section in ("VirtualInterfaces", "DxGateways", "DxAssociations"):
         document["snapshot"][section] = scenario("direct-connect")["snapshot"][section]
     return document
-
-
-@pytest.mark.parametrize("state", ["pending", "deleting"])
-def test_a_vpn_must_be_available(state: str) -> None:
-    document = scenario("vpn")
-    vpn(document)["State"] = state
-    assert deciding(ask(document)) == {FindingCode.VPN_STATE}
-
-
-def test_a_deleted_vpn_is_ignored() -> None:
-    document = scenario("vpn")
-    vpn(document)["State"] = "deleted"
-    assert deciding(ask(document)) == {FindingCode.NO_HYBRID_LINK}
-
-
-@pytest.mark.parametrize(
-    ("key", "excluded"), [("LocalIpv4NetworkCidr", "192.168.50.7"), ("RemoteIpv4NetworkCidr", "10.0.1.10")]
-)
-def test_tunnels_accept_only_addresses_in_their_selectors(key: str, excluded: str) -> None:
-    document = scenario("vpn")
-    vpn(document)["Options"][key] = "172.16.0.0/12"
-    pair = ask(document)
-    assert deciding(pair) == {FindingCode.VPN_SELECTOR_MISMATCH}
-    assert f", not {excluded}" in finding(pair, FindingCode.VPN_SELECTOR_MISMATCH).sentence
-
-
-def test_static_routes_of_a_transit_gateways_vpn_are_in_the_gateways_table() -> None:
-    document = scenario("transit-vpn")
-    vpn(document)["Options"]["StaticRoutesOnly"] = True
-    assert ask(document).verdict is NetVerdict.REACHABLE
-
-
-def test_bgp_without_routes_blocks() -> None:
-    document = scenario("vpn")
-    for tunnel in vpn(document)["VgwTelemetry"]:
-        tunnel["AcceptedRouteCount"] = 0
-    pair = ask(document)
-    assert deciding(pair) == {FindingCode.VPN_NO_ACCEPTED_ROUTES}
-    assert finding(pair, FindingCode.VPN_NO_ACCEPTED_ROUTES).direction is Direction.RETURN
-
-
-@pytest.mark.parametrize(
-    ("static", "code"), [(True, FindingCode.VPN_TUNNELS_ALL_DOWN), (False, FindingCode.VPN_BGP_DOWN)]
-)
-def test_ipsec_up_means_bgp_down_only_for_dynamic_routing(static: bool, code: FindingCode) -> None:
-    document = scenario("vpn-without-bgp")
-    vpn(document)["Options"]["StaticRoutesOnly"] = static
-    vpn(document)["Routes"] = [{"DestinationCidrBlock": "192.168.0.0/16", "State": "available"}]
-    assert deciding(ask(document)) == {code, FindingCode.RT_NO_ROUTE}
-
-
-def test_a_vpn_without_telemetry_is_unknown() -> None:
-    document = scenario("vpn")
-    vpn(document)["VgwTelemetry"] = []
-    pair = ask(document)
-    assert pair.verdict is NetVerdict.UNKNOWN
-    assert finding(pair, FindingCode.PERMISSION_GAP).action == "ec2:DescribeVpnConnections"
 
 
 def six(document: Document) -> Document:

@@ -6,6 +6,7 @@ import copy
 
 import pytest
 from connectivity import Document, ask, codes, deciding, finding, row, scenario
+from transit_rows import routes
 
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, NetVerdict
@@ -17,12 +18,6 @@ from hsmctl.net.rules.transit_gateway import choose_route, read_table
 def vpc_attachment(document: Document, identifier: str) -> Document:
     """The VPC attachment with this id."""
     return row(document, "TransitGatewayVpcAttachments", identifier)
-
-
-def routes(document: Document) -> list[Document]:
-    """The routes of the one transit gateway route table."""
-    found: list[Document] = document["snapshot"]["TgwRoutes"]["tgw-rtb-1"]
-    return found
 
 
 def transit_route(cidr: str, kind: str = "propagated", resource: str = "vpc", **more: str) -> Document:
@@ -217,87 +212,3 @@ def test_egress_rules_cannot_reference_groups_through_a_transit_gateway() -> Non
     pair = ask(document)
     assert deciding(pair) == {FindingCode.SG_REF_NOT_PRESERVED}
     assert "in ingress rules only" in finding(pair, FindingCode.SG_REF_NOT_PRESERVED).sentence
-
-
-def peered() -> Document:
-    """`transit` with the client's VPC at another gateway, peered with the first, and static routes between them."""
-    document = scenario("transit")
-    snapshot = document["snapshot"]
-    row(document, "RouteTables", "rtb-c")["Routes"][-1]["TransitGatewayId"] = "tgw-2"
-    for section in ("TransitGatewayAttachments", "TransitGatewayVpcAttachments"):
-        row(document, section, "att-c")["TransitGatewayId"] = "tgw-2"
-    row(document, "TransitGatewayAttachments", "att-c")["Association"]["TransitGatewayRouteTableId"] = "tgw-rtb-2"
-    snapshot["TransitGateways"].append({"TransitGatewayId": "tgw-2", "Options": {}})
-    over = {"TransitGatewayAttachmentId": "att-p", "ResourceType": "peering"}
-    snapshot["TransitGatewayAttachments"] += [
-        over
-        | {
-            "TransitGatewayId": near,
-            "ResourceId": far,
-            "State": "available",
-            "Association": {"TransitGatewayRouteTableId": table, "State": "associated"},
-        }
-        for near, far, table in (("tgw-1", "tgw-2", "tgw-rtb-1"), ("tgw-2", "tgw-1", "tgw-rtb-2"))
-    ]
-    to_hsms, to_client = routes(document)
-    static = {"Type": "static", "State": "active"}
-    snapshot["TgwRoutes"] = {
-        "tgw-rtb-1": [
-            to_hsms,
-            {
-                **static,
-                "DestinationCidrBlock": "10.1.0.0/16",
-                "TransitGatewayAttachments": [over | {"ResourceId": "tgw-2"}],
-            },
-        ],
-        "tgw-rtb-2": [
-            to_client,
-            {
-                **static,
-                "DestinationCidrBlock": "10.0.0.0/16",
-                "TransitGatewayAttachments": [over | {"ResourceId": "tgw-1"}],
-            },
-        ],
-    }
-    return document
-
-
-def test_peered_transit_gateways_are_followed() -> None:
-    pair = ask(peered())
-    assert pair.verdict is NetVerdict.REACHABLE
-    passed = [hop.id for hop in pair.forward.hops if hop.id.startswith("tgw-")]
-    assert passed == ["tgw-2", "tgw-rtb-2", "tgw-1", "tgw-rtb-1"]
-
-
-def test_peered_transit_gateways_need_static_routes() -> None:
-    document = peered()
-    document["snapshot"]["TgwRoutes"]["tgw-rtb-2"].pop()
-    pair = ask(document)
-    assert deciding(pair) == {FindingCode.TGW_PEERING_NO_STATIC}
-    assert "--transit-gateway-attachment-id att-p" in finding(pair, FindingCode.TGW_PEERING_NO_STATIC).fix
-
-
-def test_the_far_side_of_a_peering_in_another_account_is_unknown() -> None:
-    document = peered()
-    attachments = document["snapshot"]["TransitGatewayAttachments"]
-    document["snapshot"]["TransitGatewayAttachments"] = [
-        one for one in attachments if (one["TransitGatewayId"], one["TransitGatewayAttachmentId"]) != ("tgw-1", "att-p")
-    ]
-    pair = ask(document)
-    assert deciding(pair) == {FindingCode.CROSS_ACCOUNT_OPAQUE}
-
-
-def test_a_loop_between_peered_gateways_ends() -> None:
-    document = peered()
-    tables = document["snapshot"]["TgwRoutes"]
-    over = copy.deepcopy(tables["tgw-rtb-1"][1]["TransitGatewayAttachments"])
-    tables["tgw-rtb-1"][0]["TransitGatewayAttachments"] = over
-    assert FindingCode.TGW_ROUTE_WRONG_ATTACHMENT in deciding(ask(document))
-
-
-def test_group_references_do_not_work_through_two_transit_gateways() -> None:
-    document = peered()
-    row(document, "SecurityGroups", "sg-hsm")["IpPermissions"] = scenario("transit-group")["snapshot"][
-        "SecurityGroups"
-    ][0]["IpPermissions"]
-    assert deciding(ask(document)) == {FindingCode.SG_REF_NOT_PRESERVED}

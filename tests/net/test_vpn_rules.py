@@ -1,0 +1,67 @@
+"""Proves the rules for the state, tunnels and routes of a VPN."""
+
+from __future__ import annotations
+
+import pytest
+from connectivity import ask, deciding, finding, scenario
+from site_links import vpn
+
+from hsmctl.net.rules.finding import Direction, NetVerdict
+from hsmctl.net.rules.finding_code import FindingCode
+
+
+@pytest.mark.parametrize("state", ["pending", "deleting"])
+def test_a_vpn_must_be_available(state: str) -> None:
+    document = scenario("vpn")
+    vpn(document)["State"] = state
+    assert deciding(ask(document)) == {FindingCode.VPN_STATE}
+
+
+def test_a_deleted_vpn_is_ignored() -> None:
+    document = scenario("vpn")
+    vpn(document)["State"] = "deleted"
+    assert deciding(ask(document)) == {FindingCode.NO_HYBRID_LINK}
+
+
+@pytest.mark.parametrize(
+    ("key", "excluded"), [("LocalIpv4NetworkCidr", "192.168.50.7"), ("RemoteIpv4NetworkCidr", "10.0.1.10")]
+)
+def test_tunnels_accept_only_addresses_in_their_selectors(key: str, excluded: str) -> None:
+    document = scenario("vpn")
+    vpn(document)["Options"][key] = "172.16.0.0/12"
+    pair = ask(document)
+    assert deciding(pair) == {FindingCode.VPN_SELECTOR_MISMATCH}
+    assert f", not {excluded}" in finding(pair, FindingCode.VPN_SELECTOR_MISMATCH).sentence
+
+
+def test_static_routes_of_a_transit_gateways_vpn_are_in_the_gateways_table() -> None:
+    document = scenario("transit-vpn")
+    vpn(document)["Options"]["StaticRoutesOnly"] = True
+    assert ask(document).verdict is NetVerdict.REACHABLE
+
+
+def test_bgp_without_routes_blocks() -> None:
+    document = scenario("vpn")
+    for tunnel in vpn(document)["VgwTelemetry"]:
+        tunnel["AcceptedRouteCount"] = 0
+    pair = ask(document)
+    assert deciding(pair) == {FindingCode.VPN_NO_ACCEPTED_ROUTES}
+    assert finding(pair, FindingCode.VPN_NO_ACCEPTED_ROUTES).direction is Direction.RETURN
+
+
+@pytest.mark.parametrize(
+    ("static", "code"), [(True, FindingCode.VPN_TUNNELS_ALL_DOWN), (False, FindingCode.VPN_BGP_DOWN)]
+)
+def test_ipsec_up_means_bgp_down_only_for_dynamic_routing(static: bool, code: FindingCode) -> None:
+    document = scenario("vpn-without-bgp")
+    vpn(document)["Options"]["StaticRoutesOnly"] = static
+    vpn(document)["Routes"] = [{"DestinationCidrBlock": "192.168.0.0/16", "State": "available"}]
+    assert deciding(ask(document)) == {code, FindingCode.RT_NO_ROUTE}
+
+
+def test_a_vpn_without_telemetry_is_unknown() -> None:
+    document = scenario("vpn")
+    vpn(document)["VgwTelemetry"] = []
+    pair = ask(document)
+    assert pair.verdict is NetVerdict.UNKNOWN
+    assert finding(pair, FindingCode.PERMISSION_GAP).action == "ec2:DescribeVpnConnections"
