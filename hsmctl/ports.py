@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from hsmctl.team.shared_state import SharedState
     from hsmctl.token.io.agent_tokens import LoginGate
     from hsmctl.token.io.pin_breaker import FileBreaker
+    from hsmctl.token.io.remote_agent import Host
     from hsmctl.token.ports import Tokens
 
 _CLI_LOGIN_SECONDS = 160.0
@@ -269,9 +270,10 @@ class Ports:
         """Opens PKCS#11 tokens over every transport; each login passes the gate."""
         from hsmctl.token.io.agent_tokens import AgentTokens
 
-        return AgentTokens(
-            self.clock, self._state / "locks", self._context.customer_ca, gate=gate, hosts=self.hosts.over_ssh
-        )
+        def over_ssh(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
+            return self.hosts.over_ssh(name, deadline)
+
+        return AgentTokens(self.clock, self._state / "locks", self._context.customer_ca, gate=gate, hosts=over_ssh)
 
     @cached_property
     def network(self) -> NetworkReader:

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_file import read_text
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from hsmctl.sync.ports import History
     from hsmctl.sync.replica_check import SyncService
     from hsmctl.team.team import TeamService
+    from hsmctl.token.ports import SignatureVerifier
 
 _TRIES_IN_EACH_REGION = 2
 _NET_SECONDS, _NET_PART = 60.0, 0.9
@@ -75,11 +75,13 @@ class ReadingServices(Connection):
         Raises:
             Unreachable: it cannot be read.
         """
+        from hsmctl.base.pem import read_certificates
+
         path = self.context.customer_ca
         if path is None:
             return None
         try:
-            return read_text(path, strict=False)
+            return read_certificates(path)
         except OSError as error:
             raise Unreachable(str(path), error.strerror or str(error), "hsmctl config check") from error
 
@@ -162,7 +164,6 @@ class ReadingServices(Connection):
         """Compares the keys of replicas. The lab's keys may all prove themselves, and none of them is late."""
         from hsmctl.sync.replica_check import SyncService
         from hsmctl.sync.rules.confirmation import GRACE
-        from hsmctl.token.io.ecdsa import CryptographyVerifier
         from hsmctl.token.rules.proof import ProofPermission
 
         in_lab = self.context.kind is ContextKind.LAB
@@ -171,7 +172,7 @@ class ReadingServices(Connection):
             tokens=self.tokens,
             login=self.login,
             permission=ProofPermission(everything=in_lab, patterns=self.context.deep_allow),
-            verifier=CryptographyVerifier,
+            verifier=_verifier,
             history=self.history,
             grace=timedelta(0) if in_lab else GRACE,
         )
@@ -258,3 +259,9 @@ def _new_id() -> str:
     from ulid import ULID
 
     return str(ULID())
+
+
+def _verifier() -> SignatureVerifier:
+    from hsmctl.token.io.ecdsa import CryptographyVerifier
+
+    return CryptographyVerifier()

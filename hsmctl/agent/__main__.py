@@ -14,7 +14,8 @@ import sys
 from types import FrameType
 
 from hsmctl import __version__
-from hsmctl.agent.inventory import Conversation, Module
+from hsmctl.agent.conversation import Conversation
+from hsmctl.agent.inventory import Module
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.module_start import answer_requests, reserve_output, start_module
 from hsmctl.agent.operations import OPERATIONS

@@ -12,8 +12,9 @@ import sys
 from collections.abc import Callable
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.conversation import Conversation, serve
 from hsmctl.agent.frame import LOGIN_LIMIT, Malformed, ReadExactly, Write, read_frame, write_frame
-from hsmctl.agent.inventory import Conversation, Module, serve
+from hsmctl.agent.inventory import Module
 
 
 def answer_requests(

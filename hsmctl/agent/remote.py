@@ -13,8 +13,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import ReadExactly
-from hsmctl.agent.inventory import Conversation, Module
+from hsmctl.agent.inventory import Module
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.module_start import answer_requests, reserve_output, start_module
 

@@ -13,11 +13,11 @@ from typing import NamedTuple
 from hsmctl.base.aws_profiles import aws_profiles
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.loopback import is_loopback
+from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import ClientEntry, TokenEntry
 from hsmctl.base.settings_values import nearest
-from hsmctl.base.text_file import LARGEST, read_text
 from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")
@@ -94,11 +94,14 @@ def _file(key: str, path: Path) -> Iterator[SettingProblem]:
 
 
 def _certificate(key: str, path: Path) -> Iterator[SettingProblem]:
-    """Whether the file has a certificate in PEM form."""
+    """Whether the file has a certificate."""
     missing = list(_file(key, path))
     yield from missing
-    if not missing and (path.stat().st_size > LARGEST or "BEGIN CERTIFICATE-" not in read_text(path, strict=False)):
-        yield SettingProblem(key, f"{path} has no PEM certificate", f"openssl x509 -inform der -in {shell_word(path)}")
+    try:
+        if not missing and "BEGIN CERTIFICATE-" not in read_certificates(path):
+            yield SettingProblem(key, f"{path} has no PEM certificate", f"openssl x509 -in {shell_word(path)}")
+    except UsageError as error:
+        yield SettingProblem(key, str(error), error.hint)
 
 
 def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:

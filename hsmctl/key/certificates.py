@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.pem import PemBlock
 from hsmctl.base.ports import Clock
-from hsmctl.key.io.pem import PemBlock
 from hsmctl.key.key_pairs import KeyPairs, named_alike
 from hsmctl.token.ports import CertificateMaker, KeyFormats, Token
 from hsmctl.token.rules.key import Key, ObjectClass

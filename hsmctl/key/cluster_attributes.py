@@ -15,13 +15,13 @@ from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
+from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.host.cli_hosts import ConsoleService
 from hsmctl.host.cli_ports import KeySession
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
-from hsmctl.key.io.pem import from_hex
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
 from hsmctl.token.ports import Login, Value
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text

@@ -10,7 +10,7 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.key.io.pem import text_of
+from hsmctl.base.pem import text_of
 from hsmctl.key.io.public_operations import rsa_encrypted
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
 from hsmctl.key.use_errors import explained_use, wrong_input

@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
+from hsmctl.base.pem import binary_of
 from hsmctl.change.ports import Journal
 from hsmctl.key.import_errors import explain_unsupported_type, missing_attributes_error
-from hsmctl.key.io.pem import binary_of
 from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template

@@ -11,7 +11,7 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import UsageError
-from hsmctl.key.io.pem import binary_of
+from hsmctl.base.pem import binary_of
 from hsmctl.key.io.public_operations import verified
 from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.rules.algorithm_options import SignatureOptions

@@ -53,7 +53,7 @@ def test_an_anchor_is_registered_on_every_hsm_and_mended_where_it_is_missing(anc
 
 def test_what_is_no_anchor_is_not_registered(tmp_path: Path) -> None:
     world = World()
-    for text in ("nothing", CLIENT, CA.pem + "x" * 7000):
+    for text in ("nothing", CLIENT, CA.pem * 30):
         (tmp_path / "file.pem").write_text(text)
         ran = hsmctl(world, "mtls", "register", str(tmp_path / "file.pem"), folder=tmp_path)
         assert ran.code == ExitCode.USAGE

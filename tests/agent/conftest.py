@@ -9,7 +9,8 @@ import pytest
 from agent_conversation import VERSION, Asking
 from softhsm_token import MODULE, PASSWORD, USER, make_token
 
-from hsmctl.agent.inventory import Conversation, Module
+from hsmctl.agent.conversation import Conversation
+from hsmctl.agent.inventory import Module
 from hsmctl.agent.operations import OPERATIONS
 from hsmctl.lab.hsm import softhsm
 

@@ -11,8 +11,9 @@ from agent_conversation import LOGIN, VERSION, Asking
 from softhsm_token import PASSWORD, USER
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed
-from hsmctl.agent.inventory import Conversation, Module
+from hsmctl.agent.inventory import Module
 from hsmctl.agent.operations import OPERATIONS
 
 

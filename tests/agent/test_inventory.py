@@ -16,7 +16,8 @@ from softhsm_token import MODULE, PASSWORD, USER, make_token
 
 from hsmctl.agent import inventory
 from hsmctl.agent.ckr import Refused, ckr_name
-from hsmctl.agent.inventory import Conversation, Module
+from hsmctl.agent.conversation import Conversation
+from hsmctl.agent.inventory import Module
 from hsmctl.agent.operations import OPERATIONS
 from hsmctl.agent.operations_create import CURVES
 from hsmctl.agent.operations_token import open_session

@@ -7,8 +7,9 @@ from typing import Any
 
 from softhsm_token import PASSWORD, USER
 
+from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import PROTOCOL
-from hsmctl.agent.inventory import BITS, Conversation
+from hsmctl.agent.inventory import BITS
 
 VERSION = "1.2.3"
 LOGIN = {"user": USER, "password": PASSWORD, "token": {"label": "replica"}}

@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hsmctl import __version__
+from hsmctl.agent.conversation import Conversation, serve
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, ReadExactly, Write, read_frame, write_frame
-from hsmctl.agent.inventory import Conversation, Module, ModuleSession, serve
+from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.nested_tls import accept
 from hsmctl.agent.object_reader import ReadPage

@@ -11,7 +11,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_file import read_text
+from hsmctl.base.pem import read_certificates
 from hsmctl.host.rules.mtls import MAX_ANCHOR_BYTES
 
 _CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
@@ -25,7 +25,7 @@ class FileClientCertificates:
     def anchor(self, path: str) -> str:
         """Read a trust anchor from a file on this machine."""
         try:
-            text = read_text(Path(path))
+            text = read_certificates(Path(path))
         except OSError as error:
             raise UsageError(path, str(error), "give a PEM file with the CA of the client certificates") from error
         if len(text.encode()) > MAX_ANCHOR_BYTES:

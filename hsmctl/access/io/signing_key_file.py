@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 
 from hsmctl.base.errors import Denied, UsageError
+from hsmctl.base.pem import pem_blocks
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_file import read_limited
 from hsmctl.base.text_format import shell_word
@@ -55,6 +56,7 @@ def _private(path: Path) -> bytes:
 
 def _loaded(place: str, data: bytes, passphrase: Callable[[], Secret]) -> object:
     """Parse the key. The passphrase is asked for only if the file is encrypted."""
+    data = b"".join(block.pem for block in pem_blocks(data, place))
     try:
         try:
             return load_pem_private_key(data, None)

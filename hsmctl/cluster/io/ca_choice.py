@@ -9,16 +9,15 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.pem import read_certificates
 from hsmctl.base.ports import Clock
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_file import decoded, read_limited
 from hsmctl.cluster.ports import Authority
 
 Named = Mapping[str, str]
 
-_DER = b"\x30\x82"
-"""The first bytes of a certificate in DER: a sequence with a length of two bytes."""
+
 _SOFTWARE = ("file", "new")
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
 
@@ -151,15 +150,9 @@ def _read(path: str) -> str:
 
     Raises:
         Conflict: the file cannot be read.
-        UsageError: it is not a text file.
+        UsageError: it is damaged.
     """
     try:
-        with Path(path).open("rb") as stream:
-            data = read_limited(stream, path)
+        return read_certificates(Path(path))
     except OSError as error:
         raise Conflict(path, str(error.strerror), "check the path") from error
-    if data.startswith(_DER):
-        from ssl import DER_cert_to_PEM_cert
-
-        return DER_cert_to_PEM_cert(data)
-    return decoded(data, path)

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
-from hsmctl.base.text_file import read_text
+from hsmctl.base.pem import read_certificates
 
 
 class CustomerCas:
@@ -34,7 +34,7 @@ class CustomerCas:
                 "give --ca FILE, or set customer_ca in the context",
             )
         try:
-            return read_text(place, strict=False)
+            return read_certificates(place)
         except OSError as error:
             raise Conflict(f"customer CA {place}", str(error), "check --ca, or customer_ca in the context") from error
 

@@ -14,9 +14,9 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.pem import PemBlock, binary_of, pem_blocks, text_of
 from hsmctl.base.text_file import lookalike
 from hsmctl.base.text_format import counted
-from hsmctl.key.io.pem import PemBlock, binary_of, pem_blocks, text_of
 
 
 class Content(StrEnum):
@@ -94,7 +94,7 @@ def file_parts(data: bytes) -> list[FilePart]:
         return [FilePart(Content.JSON, text.encode())] if '"' in text or lookalike(text) else []
     lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
     ssh = dict.fromkeys(" ".join(found) for line in lines for found in _SSH_KEY.findall(line))
-    parts = [part for block in pem_blocks(data) for part in _pem_parts(block)]
+    parts = [part for block in dict.fromkeys(pem_blocks(data)) for part in _pem_parts(block)]
     return [*parts, *(FilePart(Content.PUBLIC, key.encode()) for key in ssh)] or _der_parts(binary_of(data))
 
 

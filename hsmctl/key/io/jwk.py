@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import UsageError
+from hsmctl.base.pem import from_base64
 from hsmctl.base.text_file import lookalike
 from hsmctl.key.io.key_parsing import import_private, import_public, parse_secret
-from hsmctl.key.io.pem import from_base64
 from hsmctl.key.io.public_keys import EC_CURVES, EC_NAMES, PublicKey, number_bytes
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_purpose import Purpose

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.pem import PemBlock
 from hsmctl.base.secret import Secret
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.file_formats import Content, FilePart, file_parts, wrong_content
@@ -30,7 +31,6 @@ from hsmctl.key.io.key_parsing import (
     parse_raw_private,
     parse_secret,
 )
-from hsmctl.key.io.pem import PemBlock
 from hsmctl.key.io.private_keys import open_pkcs12
 from hsmctl.key.io.public_keys import EC_NAMES, PublicKey, load_public_key, ml_dsa_public_key, public_key
 from hsmctl.key.io.secret_files import secret_bytes

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.pem import from_base64, from_hex, text_of
 from hsmctl.base.text_file import decoded
-from hsmctl.key.io.pem import from_base64, from_hex, text_of
 
 _SHORTEST = 16
 """Bytes from which text that can be decoded is probably an encoded key and not a word."""

@@ -10,8 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import LIMIT
-from hsmctl.agent.inventory import Conversation, Refused
+from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_requests, policy_requests, user_requests
 from hsmctl.lab.hsm.administration import Administration, ClientLogin
 

@@ -18,8 +18,9 @@ from typing import Any
 
 from hsmctl import __version__
 from hsmctl.agent import nested_tls
+from hsmctl.agent.conversation import serve
 from hsmctl.agent.frame import Malformed
-from hsmctl.agent.inventory import Module, ModuleSession, Refused, TokenOperation, serve
+from hsmctl.agent.inventory import Module, ModuleSession, Refused, TokenOperation
 from hsmctl.agent.proof import LISTINGS
 from hsmctl.lab.hsm.connection import ClientConnection
 from hsmctl.lab.hsm.limits import check_size

@@ -16,8 +16,8 @@ from cryptography import x509
 
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.pem import read_certificates
 from hsmctl.base.ports import Clock
-from hsmctl.base.text_file import read_text
 from hsmctl.host.ports import ClientHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget, closed
 from hsmctl.net.io.outer_tls import HandshakeResult, do_handshake
@@ -188,6 +188,6 @@ def _seconds(began: str, ended: str) -> tuple[float, ...]:
 
 def _certificates(file: Path) -> list[x509.Certificate]:
     try:
-        return x509.load_pem_x509_certificates(read_text(file, strict=False).encode())
+        return x509.load_pem_x509_certificates(read_certificates(file).encode())
     except (OSError, ValueError) as error:
         raise UsageError(f"no customer CA certificate in {file}", str(error), "hsmctl config show") from error

@@ -23,8 +23,8 @@ from typing import Protocol
 
 from hsmctl.agent.nested_tls import connect
 from hsmctl.base.errors import UsageError
+from hsmctl.base.pem import read_certificates
 from hsmctl.base.private_files import private_folder
-from hsmctl.base.text_file import read_text
 from hsmctl.token.io.address import ModuleAddress, NodeAddress
 
 _logger = logging.getLogger(__name__)
@@ -74,7 +74,7 @@ def _contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLCo
     """
     inner = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     inner.check_hostname = False
-    inner.load_verify_locations(cadata=read_text(authority, strict=False).encode("ascii", "ignore").decode() or " ")
+    inner.load_verify_locations(cadata=read_certificates(authority).encode("ascii", "ignore").decode() or " ")
     outer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     outer.check_hostname = False
     outer.verify_mode = ssl.CERT_NONE

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Protocol
 
 from hsmctl import __version__
-from hsmctl.agent import ckr, frame, inventory, listing, module_start, object_reader, proof, remote
+from hsmctl.agent import ckr, conversation, frame, inventory, listing, module_start, object_reader, proof, remote
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.token.io.address import RemoteAddress
 
@@ -103,7 +103,7 @@ class RemoteChannel:
 
 def _header_and_sources(address: RemoteAddress, deadline: float) -> bytes:
     """The header line that describes what follows, and the agent's source code."""
-    modules = (ckr, frame, object_reader, inventory, proof, listing, module_start, remote)
+    modules = (ckr, frame, object_reader, inventory, conversation, proof, listing, module_start, remote)
     sources = [(module.__name__, _source(module.__file__)) for module in modules]
     digest = hashlib.sha256(b"".join(source for _, source in sources)).hexdigest()
     _logger.info("the agent sent to %s has the SHA-256 %s", address.host, digest)

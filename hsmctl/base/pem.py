@@ -6,14 +6,16 @@ import base64
 import binascii
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import decoded, read_bytes
 
 _BOUNDARY = re.compile(r"-----(BEGIN|END) ([A-Z0-9#. ]{1,40})-----")
 _HEADER = re.compile(r"(?:Proc-Type|DEK-Info): *[\w,-]+", re.ASCII)
 _LAYOUT = re.compile(r"\\[rn]|[\s\u200b\ufeff]")
+_DER_CERTIFICATE = re.compile(rb"\x30\x82..\x30[\x81\x82]", re.DOTALL)
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x19\x1b-\x1f]")
 
 
@@ -39,13 +41,34 @@ def text_of(data: bytes) -> str:
     return "" if _CONTROL.search(text) else text
 
 
-def pem_blocks(data: bytes) -> list[PemBlock]:
-    """The different PEM blocks in a file, in their order.
+def pem_blocks(data: bytes, name: str = "the PEM file") -> list[PemBlock]:
+    """The PEM blocks in a file, in their order.
 
     Raises:
         UsageError: A block is incomplete or damaged.
     """
-    return list(dict.fromkeys(_blocks(text_of(data))))
+    return list(_blocks(text_of(data), name))
+
+
+def read_certificates(path: Path) -> str:
+    """The certificates and requests of a PEM or DER file in the usual PEM; never a private key that stands beside them.
+
+    The text of a file without PEM is returned as it is, for the caller's parser to refuse.
+
+    Raises:
+        OSError: The file cannot be read.
+        UsageError: It is too large or damaged.
+    """
+    data = read_bytes(path)
+    blocks = [PemBlock("CERTIFICATE", data)] if _DER_CERTIFICATE.match(data) else pem_blocks(data, str(path))
+    if not blocks:
+        return decoded(data, str(path), strict=False)
+    public = "".join(block.pem.decode() for block in blocks if "CERTIFICATE" in block.label)
+    if not public:
+        is_bundle = blocks[0].label == "PKCS7"
+        hint = "convert it: openssl pkcs7 -print_certs -in FILE" if is_bundle else "check that it is the right file"
+        raise UsageError(str(path), f"it holds a {blocks[0].label} block and no certificate", hint)
+    return public
 
 
 def from_hex(text: str) -> bytes:
@@ -69,23 +92,21 @@ def binary_of(data: bytes) -> bytes:
     return from_hex(text) or from_base64(text) or data
 
 
-def _blocks(text: str) -> Iterator[PemBlock]:
+def _blocks(text: str, name: str) -> Iterator[PemBlock]:
     boundaries = _BOUNDARY.finditer(text)
     for begin in boundaries:
         end = next(boundaries, None)
         if begin[1] != "BEGIN":
-            raise _damaged(begin, "has no BEGIN line")
+            raise _damaged(name, begin, "has no BEGIN line")
         if end is None or end.groups() != ("END", begin[2]):
-            raise _damaged(begin, "has no END line")
+            raise _damaged(name, begin, "has no END line")
         body = text[begin.end() : end.start()]
         der = from_base64(_HEADER.sub("", body))
         if not der:
-            raise _damaged(begin, "is not valid base64")
+            raise _damaged(name, begin, "is not valid base64")
         yield PemBlock(begin[2], der, tuple(_HEADER.findall(body)))
 
 
-def _damaged(boundary: re.Match[str], why: str) -> UsageError:
+def _damaged(name: str, boundary: re.Match[str], why: str) -> UsageError:
     line = boundary.string.count("\n", 0, boundary.start()) + 1
-    return UsageError(
-        "cannot read the PEM file", f"the {boundary[2]} at line {line} {why}", "copy the whole file again"
-    )
+    return UsageError(f"cannot read {name}", f"the {boundary[2]} at line {line} {why}", "copy the whole file again")

@@ -1,0 +1,161 @@
+"""A PKCS#11 module behind frames: greeting, login, and the loop that answers requests.
+
+Python 3.9 and the standard library only: this file is sent to client hosts. Operations and listings are passed in.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+from hsmctl.agent.ckr import Refused
+from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, ReadExactly, Write, read_frame, write_frame
+from hsmctl.agent.inventory import Listing, Module, ModuleSession, TokenOperation
+
+Authenticate = Callable[[str, str, Mapping[str, Any]], tuple[int, str]]
+"""Converts user, password and requested token to the slot and PIN to use; raises Refused."""
+_Kind = TypeVar("_Kind")
+
+
+@dataclass(eq=False)
+class Conversation:
+    """One connection to one token: a greeting, a login, then one request at a time."""
+
+    module: Module
+    """Initialized, and shared by all conversations of the process."""
+    version: str
+    """The version of hsmctl; the other side must have the same."""
+    operations: Mapping[str, TokenOperation] = field(default_factory=dict)
+    """Additional operations by name; called with the lock held."""
+    listings: Mapping[str, Listing] = field(default_factory=dict)
+    """Additional or alternative listings by name; each batch is read with the lock held."""
+    authenticate: Authenticate | None = None
+    """Converts user and password to a slot and a PIN; None lets the module's own tokens decide."""
+    total: Callable[[], int | None] = lambda: None
+    """Counts all token objects, regardless of their owner; None if that is unknown."""
+    lock: AbstractContextManager[Any] = field(default_factory=nullcontext)
+    """Held during every call into the module, and only then; it is acquired many times."""
+    hsm_id: str | None = None
+    """The HSM's id, if this is an HSM."""
+    closed: bool = field(default=False, init=False)
+    """Whether the conversation is over."""
+    limit: int = field(default=LOGIN_LIMIT, init=False)
+    """Maximum bytes of the next request."""
+    _greeted: bool = field(default=False, init=False)
+    _session: ModuleSession | None = field(default=None, init=False)
+
+    def answer(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
+        """The replies to one request; raises Malformed for an invalid request."""
+        number = request.get("id")
+        try:
+            replies = self._replies(request)
+            reply = next(replies)
+            for following in replies:
+                yield {"id": number, "ok": reply, "more": True}
+                reply = following
+            yield {"id": number, "ok": reply}
+        except Refused as refused:
+            yield refused.reply(number)
+
+    def close(self) -> None:
+        """Close the session, if it still exists."""
+        self.closed = True
+        session, self._session = self._session, None
+        if session:
+            with self.lock, suppress(Refused):
+                self.module.close(session)
+
+    def _replies(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
+        """The `ok` values that answer a request, at least one."""
+        op, args = _field(request, "op", str), _field(request, "args", dict)
+        if op == "hello":
+            yield self._hello(args)
+        elif not self._greeted:
+            self.closed = True
+            raise Refused("", f"{op} before hello")
+        elif op == "ping":
+            yield {}
+        elif op == "login":
+            yield self._login(args)
+        elif self._session is None:
+            raise Refused("CKR_USER_NOT_LOGGED_IN", f"{op} before login")
+        elif op in self.listings:
+            yield from self._send_batches(self.listings[op](self.module, self._session, args))
+        elif op == "inventory":
+            yield from self._send_batches(self.module.batches(self._session))
+        elif op in self.operations:
+            with self.lock:
+                reply = self.operations[op](self.module, self._session, args)
+            yield reply
+        else:
+            raise Refused("CKR_FUNCTION_NOT_SUPPORTED", f"no operation {op}")
+
+    def _hello(self, args: Mapping[str, Any]) -> Mapping[str, object]:
+        """Exchange versions; another protocol or version ends the conversation."""
+        theirs = args.get("protocol"), args.get("version")
+        if theirs != (PROTOCOL, self.version):
+            self.closed = True
+            raise Refused(
+                "", f"this side has protocol {PROTOCOL} of hsmctl {self.version}, the other {theirs[0]} of {theirs[1]}"
+            )
+        self._greeted = True
+        return {"protocol": PROTOCOL, "version": self.version, "hsm_id": self.hsm_id}
+
+    def _login(self, args: Mapping[str, Any]) -> Mapping[str, object]:
+        """Open a session and log in, exactly once."""
+        if self._session:
+            raise Refused("CKR_USER_ALREADY_LOGGED_IN", "this conversation is already logged in")
+        user, password, token = _field(args, "user", str), _field(args, "password", str), args.get("token") or {}
+        slot_id, pin = (self.authenticate or self._choose_token)(user, password, token)
+        with self.lock:
+            slot = self.module.slot(slot_id)
+            session = self.module.open(slot_id)
+            try:
+                self.module.login(session, pin)
+            except Refused:
+                self.module.close(session)
+                raise
+        self._session, self.limit = session, LIMIT
+        return {name: getattr(slot, name) for name in ("label", "serial", "manufacturer", "model")}
+
+    def _choose_token(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
+        """The one initialized token that matches, and the PIN: `user:password` for CloudHSM, or the password alone."""
+        with self.lock:
+            every = [slot for slot in self.module.slots() if slot.initialized]
+        slots = [slot for slot in every if slot.fits(token)]
+        if len(slots) != 1:
+            wanted = ", ".join(f"{name} {value}" for name, value in token.items()) or "any name"
+            has = ", ".join(f"{slot.label} (serial {slot.serial})" for slot in every[:8]) or "none"
+            why = f"{len(slots) or 'no'} initialized tokens match {wanted}; the library has {has}"
+            raise Refused("CKR_TOKEN_NOT_PRESENT", why)
+        return slots[0].slot_id, f"{user}:{password}" if user else password
+
+    def _send_batches(self, batches: Iterator[list[dict[str, Any]]]) -> Iterator[Mapping[str, object]]:
+        """Send a listing in batches, then the total. The lock is free while a batch is sent."""
+        while True:
+            with self.lock:
+                batch = next(batches, None)
+            if batch is None:
+                break
+            yield {"keys": batch}
+        yield {"keys": [], "total": self.total()}
+
+
+def serve(read_exactly: ReadExactly, write: Write, conversation: Conversation) -> None:
+    """Answer requests until the other side disconnects, sends an invalid frame, or the conversation is over."""
+    try:
+        while not conversation.closed and (request := read_frame(read_exactly, conversation.limit)) is not None:
+            for reply in conversation.answer(request):
+                write_frame(write, reply)
+    finally:
+        conversation.close()
+
+
+def _field(message: Mapping[str, Any], name: str, kind: type[_Kind]) -> _Kind:
+    """A field of a message, checked for its type."""
+    value = message.get(name)
+    if not isinstance(value, kind):
+        raise Malformed(f"a request whose {name} is not a {kind.__name__}")
+    return value
