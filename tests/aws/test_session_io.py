@@ -343,7 +343,8 @@ def test_a_wrong_clock_is_no_wrong_credential(code: str, message: str) -> None:
         raise ClientError(answer, "DescribeClusters")  # type: ignore[arg-type]
 
 
-def test_an_endpoint_that_is_no_url_is_a_usage_error(tmp_path: Path) -> None:
+def test_an_endpoint_that_is_no_url_is_a_usage_error(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.delenv("AWS_ENDPOINT_URL", raising=False)
     keys = "aws_access_key_id = a\naws_secret_access_key = b"
     (tmp_path / "config").write_text(f"[profile test]\nendpoint_url = nonsense\n{keys}\n")
     with pytest.raises(UsageError, match="Invalid endpoint: nonsense"):

@@ -55,7 +55,13 @@ SECRET_FIELDS = frozenset(
 
 @pytest.fixture(scope="module")
 def aws() -> Aws:
-    return Aws(region=REGION, access_key_id="AKIAEXAMPLE", secret_access_key=Secret("secret"), tries=1)
+    return Aws(
+        region=REGION,
+        endpoint_url="http://127.0.0.1:9",
+        access_key_id="AKIAEXAMPLE",
+        secret_access_key=Secret("secret"),
+        tries=1,
+    )
 
 
 @pytest.fixture(scope="module")

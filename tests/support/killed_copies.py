@@ -104,6 +104,7 @@ class Copies:
         (folder / "pin").chmod(0o600)
         state = {"SOFTHSM2_CONF": str(configuration), "HSMCTL_CONFIG": str(folder / "config.toml")}
         self.environ = {**os.environ, **state, "HSMCTL_STATE_HOME": str(folder / "state"), "HSMCTL_CONTEXT": "two"}
+        self.environ.pop("AWS_ENDPOINT_URL", None)  # the context has only tokens
         self._configure({"alpha": "", "beta": ""})
         self._configure({name: self._serial(name) for name in ("alpha", "beta")})
         for token in ("alpha", "beta"):
