@@ -9,10 +9,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.pem import read_certificates
+from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.ports import Clock
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret
+from hsmctl.base.text_file import read_bytes
 from hsmctl.cluster.ports import Authority
 
 Named = Mapping[str, str]
@@ -126,7 +127,7 @@ class _FileAuthority:
         """The certificate for a CSR, PEM."""
         from hsmctl.cluster.io.ca_signing import sign_csr
 
-        key = _read(self._named["key"]).encode()
+        key = _read(self._named["key"], _all_blocks).encode()
         return sign_csr(csr, self.certificate().encode(), key, self._passphrase(self._named), self._clock.now())
 
 
@@ -145,7 +146,11 @@ class _OfflineAuthority:
         return _read(self._named["signed"])
 
 
-def _read(path: str) -> str:
+def _all_blocks(path: Path) -> str:
+    return "".join(block.pem.decode() for block in pem_blocks(read_bytes(path), str(path)))
+
+
+def _read(path: str, read: Callable[[Path], str] = read_certificates) -> str:
     """A PEM file as editors and Windows save it, or a DER certificate as PEM.
 
     Raises:
@@ -153,6 +158,6 @@ def _read(path: str) -> str:
         UsageError: it is damaged.
     """
     try:
-        return read_certificates(Path(path))
+        return read(Path(path))
     except OSError as error:
         raise Conflict(path, str(error.strerror), "check the path") from error
