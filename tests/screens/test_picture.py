@@ -57,7 +57,7 @@ def test_what_libraries_complain_of_goes_to_the_log(tmp_path: Path) -> None:
     clusters = world.plane.clusters
 
     def noisy(ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        logging.getLogger("urllib3.connectionpool").warning("Connection pool is full")
+        logging.getLogger("botocore").warning("Connection pool is full")
         return clusters(ids)
 
     world.plane.clusters = noisy  # type: ignore[method-assign]
