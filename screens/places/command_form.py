@@ -48,8 +48,8 @@ async def _opened(place: PlaceScreen, window: WaitWindow, command: UiCommand, ar
         return
     filled = {name: values for name, values in filled.items() if name not in named}
     run = _FormRun(place, place.survey, window, form, filled, place.form_subject(rest) if own else ())
-    typed = {**_begun(place, form), **typed}
     at_once = (bool(arguments) or command.at_once) and is_complete(form, {**typed, **filled})
+    typed = {**_begun(place, form), **typed}  # a file that is only guessed is shown before it is signed
     await (run.plan(typed) if at_once and form.plans else run.ask(typed, at_once=at_once))
 
 

@@ -201,7 +201,7 @@ class CommandScreen(Screen[None]):
 
     def warn(self, why: str) -> None:
         """Show why something cannot be done."""
-        self.notify(why, severity="warning", markup=False)
+        self.notify(why, severity="warning", markup=False, timeout=max(5, len(why) / 10))
 
     def filter_rows(self, query: str) -> None:
         """Show only the items that match the query."""

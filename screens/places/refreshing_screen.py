@@ -105,4 +105,9 @@ class RefreshingScreen(CommandScreen):
 
     def on_screen_resume(self) -> None:
         """Catch up on what happened while another screen was shown."""
+        self.query("ToastRack").set(visible=True)
         self.tick()
+
+    def on_screen_suspend(self) -> None:
+        """Leave notifications to the window above, so that they are not shown twice."""
+        self.query("ToastRack").set(visible=False)

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.places import user_quorum as quorum
+from hsmctl.screens.places.cluster_details import change_lines
 from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
 from hsmctl.screens.places.place import Description
 from hsmctl.screens.state.background_threads import call
@@ -106,6 +107,10 @@ class UserScreen(ClusterPlaceScreen):
         super().on_mount()
         self.verdict.draw(lambda _: [((" ", TextRole.PLAIN), *self._reach())])
         self.read()
+
+    def show(self) -> None:
+        """Show the progress of changes, which may wait for approvals."""
+        self.detail.update()
 
     def update_header(self) -> None:
         """Update the countdown of open approvals."""
@@ -214,8 +219,9 @@ class UserScreen(ClusterPlaceScreen):
         return [*amiss, *cockpit]
 
     def _cockpit(self) -> Iterator[Spans]:
-        """The approval file, open tokens, needed approvals, and approvers."""
+        """Running changes, the approval file, open tokens, needed approvals, and approvers."""
         people, now = self._people, self.survey.hsmctl.clock.now()
+        yield from change_lines(self.estate.runs, self.cluster)
         if self._bundle is not None:
             approvers = [each.name for each in people.quorum.admins if each.approves] if people else []
             yield from quorum.approval_file_lines(self._bundle_path, self._bundle, approvers, now)

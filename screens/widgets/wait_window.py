@@ -75,13 +75,13 @@ class WaitWindow(ModalScreen[None]):
         finally:
             timer.stop()
             self._escaped = None
-            self.add_class("-unseen")
             if not working.done():
                 working.cancel()
         return working.result() if working.done() else None
 
     async def ask(self, window: ModalScreen[Result]) -> Result | None:
         """Open a window on top, which gets the keys pressed so far, and return its result."""
+        self.add_class("-unseen")
         closed: Future[Result | None] = asyncio.get_running_loop().create_future()
         await self.app.push_screen(window, lambda result: None if closed.done() else closed.set_result(result))
         return await closed

@@ -77,7 +77,7 @@ def initialization_status(cluster: Cluster, ceremony: Initialization, csr_sha256
     if cluster.state is ClusterState.ACTIVE:
         return InitializationStatus(InitializationStep.ACTIVE, "none, the cluster is ready to use")
     if cluster.state is ClusterState.INITIALIZED:
-        critical = "claimed and not activated: anyone who can connect to the HSM can set the first admin's password"
+        critical = "not activated: anyone who can connect to the HSM can set the first admin's password"
         return InitializationStatus(InitializationStep.INITIALIZED, f"hsmctl cluster activate {name}", critical)
     if cluster.state is ClusterState.INITIALIZE_IN_PROGRESS:
         return InitializationStatus(InitializationStep.SUBMITTED, f"hsmctl cluster wait {name} --for initialized")
