@@ -18,7 +18,14 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.change_preconditions import AdminAccess
 from hsmctl.kms.ports import KmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference
-from hsmctl.kms.rules.key_list import Backing, KmsKeyEntry, KmsKeyList, compared, imported_entry, unmatched_entry
+from hsmctl.kms.rules.key_list import (
+    Backing,
+    KmsKeyList,
+    compared,
+    imported_entry,
+    store_entry,
+    unmatched_entry,
+)
 from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.status.ports import CloudTrail
@@ -69,12 +76,7 @@ class KmsKeyReader:
     def list(self, stores: Sequence[KeyStore], *, imported: bool) -> KmsKeyList:
         """The keys of these key stores, then those with imported material if they are wanted."""
         keys, errors = self.all()
-        entries = [
-            KmsKeyEntry(arn=key.arn, key=key, store=store.name, backing=Backing.NOT_COMPARED)
-            for store in stores
-            for key in keys
-            if key.store_id == store.store_id
-        ]
+        entries = [store_entry(key, store) for store in stores for key in keys if key.store_id == store.store_id]
         if imported:
             entries += [imported_entry(key, self.clock.now()) for key in keys if key.origin == KmsOrigin.IMPORTED]
         return KmsKeyList(entries=tuple(entries), unknown=(_unread(errors),) if errors else ())

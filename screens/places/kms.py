@@ -113,6 +113,11 @@ class KmsScreen(PlaceScreen):
         known = {"store": line.store, "kms_key": line.key, "compare": "yes"} if line else {}
         return {name: (value,) for name, value in known.items() if value and form.field(name)}
 
+    def form_subject(self, form: Form) -> Sequence[Spans]:
+        """Name the key store or key that the form is about."""
+        values = self.form_values(form) or {}
+        return [((f"  {values[name][0]}", TextRole.STRONG),) for name in ("store", "kms_key") if name in values]
+
     @work(group="kms", exclusive=True)
     async def read(self) -> None:
         """Read in the background. Key stores are shown first, because keys take longer and need more rights."""

@@ -80,7 +80,7 @@ def _key_line(entry: KmsKeyEntry, key: KmsKey) -> KmsLine:
         kind="key" if entry.store else "imported",
         mark=entry.mark,
         state=key.state,
-        note=f"ends {entry.ends}" if entry.ends else key.description,
+        note=f"ends {entry.ends}" if entry.ends else entry.problem or key.description,
         facts=_facts(facts),
         store=entry.store or "",
         key=key.name,

@@ -12,7 +12,7 @@ async def test_a_failed_key_store_is_explained_and_its_repair_offered(tmp_path):
     world.run("kms store connect --allow-failure test", 5)
     async with staged(world.hsmctl(), (120, 40)) as stage:
         await stage.press("M")
-        await stage.sees("1 problem in 1 key store", "locked after wrong passwords", "alias/invoices")
+        await stage.sees("2 problems in 1 key store", "locked after wrong passwords", "alias/invoices")
         world.denied.add("ListKeys")
         await stage.press("r")
         await stage.sees("kms:ListKeys denied", "USER_LOCKED_OUT")

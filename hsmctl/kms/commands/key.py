@@ -28,7 +28,8 @@ from hsmctl.kms.rules.usage import KeyCaller, KmsKeyUsage
 def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compare: bool) -> int:
     """List the KMS keys of one key store, or those of all key stores and the imported ones.
 
-    Exit 1 if key material is missing, orphaned or expires within 14 days, 6 if something could not be read.
+    Exit 1 if key material is missing, orphaned or expires within 14 days, or a key store with keys has failed; 6 if
+    something could not be read.
     """
     kms = session.hsmctl.kms
     one = kms.checks.find(store, reach.cluster) if store or reach.cluster or compare else None

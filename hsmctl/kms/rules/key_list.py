@@ -7,9 +7,11 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
 
+from hsmctl.aws.metric_values import KeyStore
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState
+from hsmctl.kms.rules.store import FAILED, next_command
 
 
 class Backing(StrEnum):
@@ -77,6 +79,14 @@ class KmsKeyList:
     entries: tuple[KmsKeyEntry, ...]
     unknown: tuple[str, ...]
     """What could not be read; keys can then be missing from the list."""
+
+
+def store_entry(key: KmsKey, store: KeyStore) -> KmsKeyEntry:
+    """The entry of a key of a key store. KMS can show it as Enabled although the key store has failed."""
+    entry = KmsKeyEntry(arn=key.arn, key=key, store=store.name, backing=Backing.NOT_COMPARED)
+    return (
+        replace(entry, problem="its key store has failed", fix=next_command(store)) if store.state == FAILED else entry
+    )
 
 
 def imported_entry(key: KmsKey, now: datetime) -> KmsKeyEntry:

@@ -46,12 +46,12 @@ def forget_material(key: Entry) -> None:
 
 
 def key_state(state: KmsState, key: Entry) -> str:
-    """The KeyState."""
+    """The KeyState. It is Unavailable only if the key store was disconnected on purpose, not if it has failed."""
     if key.get("DeletionDate"):
         return "PendingDeletion"
     if key["Origin"] == "EXTERNAL" and not key.get("material"):
         return "PendingImport"
-    if key["Origin"] == "AWS_CLOUDHSM" and state.store(key)["ConnectionState"] != "CONNECTED":
+    if key["Origin"] == "AWS_CLOUDHSM" and state.store(key)["ConnectionState"] == "DISCONNECTED":
         return "Unavailable"
     return "Disabled" if key.get("disabled") else "Enabled"
 
@@ -77,7 +77,6 @@ def _delete(state: KmsState, key: Entry) -> None:
     state.keys.remove(key)
     if key["Origin"] == "AWS_CLOUDHSM":
         with suppress(AwsError):
-            check_connection(state.store(key), "CONNECTED")
             in_cluster(state, state.store(key), lambda session: session.delete(key["reference"]))
 
 

@@ -35,8 +35,10 @@ def in_cluster(state: KmsState, store: Entry, work: Callable[[KmsUserSession], T
     """Work as kmsuser in the cluster of a connected key store; a lost session is opened again once.
 
     Raises:
-        AwsError: the work failed. The key store stays CONNECTED, as in AWS.
+        AwsError: it is not connected, or the work failed. The connection state stays, as in AWS.
     """
+    if store["ConnectionState"] != "CONNECTED":
+        raise AwsError("KMSInvalidStateException", f"{store['CustomKeyStoreId']} is not connected.")
     if session := state.sessions.get(store["CustomKeyStoreId"]):
         try:
             return work(session)
