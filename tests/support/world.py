@@ -162,7 +162,10 @@ class FakeHardware:
         return ("the AWS chain verifies", "the manufacturer chain verifies")
 
 
-_KMS_WITHOUT_KEYS = SimpleNamespace(keys=SimpleNamespace(ids=list, aliases=dict, describe=None), network=None)
+_KMS_WITHOUT_KEYS = SimpleNamespace(
+    keys=SimpleNamespace(ids=list, aliases=dict, describe=lambda name: None),
+    network=SimpleNamespace(public_subnets=lambda cluster: (), group=lambda cluster: None),
+)
 """tests/support/kms_world.py has a whole KMS."""
 
 
