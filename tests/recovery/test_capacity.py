@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from command_run import hsmctl
@@ -10,6 +11,7 @@ from world import CLUSTER, HSMS, NOW, World, lab_context
 
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.recovery.rules.capacity import LimitUse, measured
 from hsmctl.sync.rules.history import PastCheck
 
@@ -66,3 +68,16 @@ def test_a_metric_that_cannot_be_read_is_not_zero():
     world = World()
     world.estate.keys_error = Denied("cloudwatch:GetMetricData denied")
     assert (limits(world)["keys"]["used"], hsmctl(world, "cluster", "capacity").code) == (None, 6)
+
+
+def test_months_of_a_metric_are_asked_for_by_the_day():
+    periods = []
+
+    def get_metric_data(**asked):
+        periods.append(asked["MetricDataQueries"][0]["MetricStat"]["Period"])
+        return {"MetricDataResults": []}
+
+    metrics = AwsMetrics(lambda: SimpleNamespace(get_metric_data=get_metric_data), World().clock)
+    for span in (timedelta(minutes=15), timedelta(days=90)):
+        metrics.samples(CLUSTER, HSMS, "HsmSessionCount", span)
+    assert periods == [60, 86_400]

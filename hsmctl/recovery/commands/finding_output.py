@@ -9,7 +9,7 @@ from hsmctl.cli.view import Case, Check, Level, Page
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, worst
 
 _LEVELS = {BAD: Level.CRITICAL, UNKNOWN: Level.UNKNOWN, WARN: Level.WARNING, OK: Level.OK}
-_TOPIC_WIDTH = 18
+_TOPIC_WIDTH = 20
 
 
 def finding_lines(findings: Sequence[RecoveryFinding], page: Page) -> Iterator[str]:

@@ -36,9 +36,9 @@ class RecoveryReport:
 def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> Iterator[RecoveryFinding]:
     """The temporary clusters of drills; `running` are the ids of operations that a process is running."""
     for each in found:
-        topic = f"temporary {each.cluster_id}"
+        topic = each.cluster_id
         if each.operation and each.operation.operation_id in running:
-            yield RecoveryFinding(topic, OK, "its drill is running")
+            yield RecoveryFinding(topic, OK, "the temporary cluster of a drill that is running")
             continue
         what = f"it with {counted(each.hsms, 'HSM')}, which costs money" if each.hsms else "it or backups of it"
         fix = each.resume or f"hsmctl recovery clean {each.cluster_id}"
