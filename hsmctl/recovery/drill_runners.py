@@ -61,7 +61,7 @@ class DrillRunners:
             Action.UNCONFIGURE_CLIENT: Runner(self._unconfigure),
             Action.REPORT_DRILL: Runner(self._report),
         }
-        return Playbook({action: self._on_temporary(runner) for action, runner in runners.items()})
+        return Playbook({action: _on_temporary(runner) for action, runner in runners.items()})
 
     def result(self, step: Step) -> DrillResult:
         """The recorded result of the drill with this step.
@@ -73,30 +73,6 @@ class DrillRunners:
         if found is None:
             raise OperationFailed("no result of the drill", "its record in the journal is damaged", "hsmctl doctor")
         return found
-
-    def _on_temporary(self, runner: Runner) -> Runner:
-        """The runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
-
-        def run(step: Step, found: Found) -> Wait[Found]:
-            news = yield from runner.run(step, self._known(step, found))
-            return {TEMPORARY if name == "cluster_id" else name: value for name, value in news.items()}
-
-        def look(step: Step, found: Found) -> Found | None:
-            known = self._known(step, found)
-            return runner.look(step, known) if runner.look else None
-
-        return Runner(run, look, late=runner.late)
-
-    def _known(self, step: Step, found: Found) -> Found:
-        """The results so far.
-
-        Raises:
-            Conflict: this is another region, in which the cluster would seem to be deleted.
-        """
-        region, here = step.inputs["region"], self.clusters.plane.region
-        if region != here:
-            raise Conflict(f"the drill runs in {region}", f"this is {here}", f"add --region {region}")
-        return {**found, "cluster_id": found.get(TEMPORARY) or step.inputs.get(TEMPORARY, "")}
 
     def _tagged(self, step: Step, _: Found) -> Found | None:
         """Find the cluster by its tag: one that somebody else restored meanwhile must not be taken and deleted."""
@@ -156,6 +132,22 @@ class DrillRunners:
         if result.verdict is not DrillVerdict.PASSED:
             raise DrillNotPassed(result)
         return {}
+
+
+def _on_temporary(runner: Runner) -> Runner:
+    """The runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
+
+    def known(step: Step, found: Found) -> Found:
+        return {**found, "cluster_id": found.get(TEMPORARY) or step.inputs.get(TEMPORARY, "")}
+
+    def run(step: Step, found: Found) -> Wait[Found]:
+        news = yield from runner.run(step, known(step, found))
+        return {TEMPORARY if name == "cluster_id" else name: value for name, value in news.items()}
+
+    def look(step: Step, found: Found) -> Found | None:
+        return runner.look(step, known(step, found)) if runner.look else None
+
+    return Runner(run, look, late=runner.late)
 
 
 def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:

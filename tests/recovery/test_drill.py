@@ -163,7 +163,7 @@ def test_a_cluster_that_somebody_else_restored_meanwhile_stays(world):
     [
         (lambda world: world.plane.held[TEMPORARY].tags.clear(), "its tag hsmctl:drill is not"),
         (lambda world: world.plane.held[TEMPORARY].subnets.update(b="subnet-b"), "several subnets"),
-        (lambda world: setattr(world.plane, "region", "eu-west-1"), f"add --region {REGION}"),
+        (lambda world: setattr(world.plane, "region", "eu-west-1"), f"--region {REGION}"),
         (
             lambda world: world.estate.held.update(
                 {TEMPORARY: Hold(cluster_id=TEMPORARY, reason="needed", set_at=NOW, set_by="ops")}
