@@ -131,7 +131,7 @@ class ClientService:
         """The components that can be configured for the cluster.
 
         Raises:
-            Conflict: the cluster has no HSM, or a component is configured for several clusters.
+            Conflict: the cluster has no HSM, or a component is configured for another or for several clusters.
         """
         if not _addresses(cluster):
             raise Conflict(f"{cluster.cluster_id} has no HSM", "there is no address to configure", "hsmctl hsm add")
@@ -140,6 +140,11 @@ class ClientService:
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
                 way_out = "run the configure tool on that host, with remove-cluster and add-cluster"
                 raise Conflict(f"{state.host}: {component.path}", why, way_out)
+            found = component.configuration
+            if component.own_tool and found and found.clusters and not found.of(cluster.cluster_id):
+                why = f"it is configured for {found.clusters[0].cluster_id}, and new addresses would not change that"
+                fix = f"to switch the host, run there: configure-{component.name} --cluster-id {cluster.cluster_id}"
+                raise Conflict(f"{state.host}: {component.path}", why, fix)
         return [component.name for component in state.components if component.own_tool]
 
     def _check_pair(self, host: str, pair: CertificatePaths) -> None:

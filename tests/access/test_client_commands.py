@@ -139,3 +139,11 @@ def test_the_hosts_of_the_context_are_listed() -> None:
         "CLIENT  HOST           SOURCE",
         "app1    app1.internal  i-1",
     ]
+
+
+def test_a_host_of_another_cluster_is_not_given_these_addresses(tmp_path):
+    made = world()
+    made.clients.cluster_id, made.clients.hosts["app1"] = "cluster-zzzzzzzzzzz", ("10.9.9.9",)
+    ran = hsmctl(made, "client", "configure", "app1", folder=tmp_path)
+    assert (ran.code, made.clients.hosts["app1"]) == (ExitCode.CONFLICT, ("10.9.9.9",))
+    assert f"configure-cli --cluster-id {CLUSTER}" in ran.err

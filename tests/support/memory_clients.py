@@ -353,6 +353,7 @@ class MemoryClients:
     check: bool = True
     mode: int = 0o600
     retry: str = ""
+    cluster_id: str = ""
     shown: dict[str, str] = field(default_factory=dict)
     """The configured path of the client certificate of each host."""
     skew: timedelta = timedelta()
@@ -365,6 +366,7 @@ class MemoryClients:
         if host in self.errors:
             raise self.errors[host]
         entry = ConfiguredCluster(
+            cluster_id=self.cluster_id,
             addresses=self.hosts[host],
             ca_file="/ca",
             availability_check=self.check,

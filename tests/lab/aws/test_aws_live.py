@@ -75,9 +75,15 @@ def test_metrics_and_audit_log_are_those_of_the_hsm(lab: LiveLab) -> None:
 def test_changes_in_ec2_survive_a_restart(lab: LiveLab) -> None:
     (hsm,) = lab.hsms()
     vpc_id = client(lab, "ec2").create_vpc(CidrBlock="10.7.0.0/16")["Vpc"]["VpcId"]
+    group_id = lab.cluster().security_group
+    client(lab, "ec2").authorize_security_group_ingress(
+        GroupId=group_id, IpProtocol="tcp", FromPort=22, ToPort=22, CidrIp="10.7.0.0/16"
+    )
     lab.program.stop()
     lab.start()
     ec2 = client(lab, "ec2")
+    (group,) = ec2.describe_security_groups(GroupIds=[group_id])["SecurityGroups"]
+    assert [rule["FromPort"] for rule in group["IpPermissions"]] == [2223, 22]
     assert ec2.describe_vpcs(VpcIds=[vpc_id])["Vpcs"][0]["CidrBlock"] == "10.7.0.0/16"
     [interface] = ec2.describe_network_interfaces(NetworkInterfaceIds=[hsm.eni_id])["NetworkInterfaces"]
     assert (interface["PrivateIpAddress"], interface["VpcId"]) == (str(hsm.address), lab.cluster().vpc_id)
