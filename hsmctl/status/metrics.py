@@ -23,6 +23,8 @@ class MetricsService:
     """aws or lab."""
     seconds: float
     """Time limit of a collection."""
+    unread: tuple[str, ...] = ()
+    """The regions that the last collection could not read, each with the reason."""
     _last: MetricsCollection = field(default_factory=MetricsCollection)
 
     def collect(self) -> MetricsCollection:
@@ -30,6 +32,7 @@ class MetricsService:
         began = self.clock.monotonic()
         surveyed = read_regions(self.regions, self.clock, self.seconds)
         failed = all(each.error for each in surveyed)
+        self.unread = tuple(f"{each.region} could not be read: {each.error}" for each in surveyed if each.error)
         last = self._last
         self._last = replace(
             last,

@@ -45,15 +45,22 @@ class Probes:
             found = region.results([cluster] if cluster else region.listed or (), self._left(until))
         return self._families(region.labels, listing, found)
 
-    def targets(self, own_address: str, seconds: float) -> tuple[TargetGroup, ...]:
-        """The targets of all regions; a region that fails keeps those of its last listing."""
+    def targets(self, own_address: str, seconds: float, *, again: bool = False) -> tuple[TargetGroup, ...]:
+        """The targets of all regions; a region that fails keeps those of its last listing.
+
+        A caller that asks `again` gets no target for a region whose first listing is still under way: that target would
+        make one exporter read the whole region.
+        """
         for region in self.regions:
             region.results([LISTING], 0)
         with self._waiting(seconds) as until:
-            for region in self.regions:
-                region.results([LISTING], self._left(until))
+            regions = [
+                each
+                for each in self.regions
+                if each.results([LISTING], self._left(until))[0] or each.listed or not again
+            ]
         exporters = self.exporters or (own_address,)
-        places = ((each.labels["context"], each.labels["region"], each.listed) for each in self.regions)
+        places = ((each.labels["context"], each.labels["region"], each.listed) for each in regions)
         return tuple(target for place in places for target in region_targets(*place, exporters))
 
     def families(self) -> tuple[MetricFamily, ...]:

@@ -21,6 +21,8 @@ _RESULTS = frozenset(
         *("step-done", "step-failed", "step-hindered", "operation-finished", "operation-refused"),
         *("key-generated", "key-imported", "key-deleted", "key-disabled", "key-enabled", "key-renamed"),
         *("key-not-generated", "key-generate-unknown", "canary-gone", "transport-gone", "transport-left"),
+        *("key-imported-into-kms", "key-store-error", "backup-drill"),
+        *("integration-applied", "integration-removed", "master-key-seen"),
     }
 )
 """Records of what has already happened. Refusing them would prevent nothing, so they wait on this machine."""

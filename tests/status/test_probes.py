@@ -66,7 +66,9 @@ def test_a_region_that_hangs_delays_no_other_and_stays_a_target():
         assert values(served, 0, region="east", cluster=CLUSTER) == {"hsmctl_probe_success": 0}
         assert values(served, region="west")["hsmctl_cluster_hsms"] == 3
         assert [each.labels["instance"] for each in served.targets("me:1", 0)] == ["prod/east", f"prod/west/{CLUSTER}"]
+        assert len(served.targets("me:1", 0, again=True)) == 1
         free.set()
+        assert len(served.targets("me:1", LONG, again=True)) == 2
 
 
 def test_probes_are_answered_from_memory_until_a_reading_fails_or_nobody_asks():

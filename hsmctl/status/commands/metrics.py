@@ -163,7 +163,7 @@ def write_metrics(
         places=len(found.places),
     )
     code = ExitCode.OK if written.places_read == written.places else ExitCode.PARTIAL
-    return session.show(WRITE, written, code=code if written.places_read else ExitCode.UNKNOWN)
+    return session.show(WRITE, written, warnings=service.unread, code=code if written.places_read else ExitCode.UNKNOWN)
 
 
 noun = Noun(
@@ -201,8 +201,8 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
 
 def _collect(service: MetricsService) -> list[str]:
     """Read all regions; returns what could not be read."""
-    unread = [f"{place.labels['region']} could not be read" for place in service.collect().places if not place.read]
-    return [*unread, *(f"unknown: {error}" for error in service.errors())]
+    service.collect()
+    return [*service.unread, *(f"unknown: {error}" for error in service.errors())]
 
 
 def _parse_listen_address(text: str) -> tuple[str, int]:

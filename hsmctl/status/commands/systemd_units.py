@@ -69,7 +69,7 @@ class UnitOptions:
     "unit",
     "hsmctl -c prod metrics unit",
     "hsmctl -c prod metrics unit --serve --user monitoring",
-    "hsmctl -c prod metrics unit --serve --user nobody -- --probe-only --log-format json",
+    "hsmctl -c prod metrics unit --serve -- --probe-only --log-format json",
     "hsmctl -c prod metrics unit --file /srv/textfiles/hsmctl.prom --every 2m",
 )
 @click.option(

@@ -48,7 +48,8 @@ class ProbePages:
                 return _TEXT, self.exposition(self.probes.probe(_parameters(environ), _patience(environ)))
             case "/targets":
                 address = environ.get("HTTP_HOST") or f"{environ['SERVER_NAME']}:{environ['SERVER_PORT']}"
-                return "application/json", json.dumps(encoded(self.probes.targets(address, _WAIT_SECONDS))).encode()
+                targets = self.probes.targets(address, _WAIT_SECONDS, again=True)
+                return "application/json", json.dumps(encoded(targets)).encode()
             case "/runbook":
                 return "text/html; charset=utf-8", _runbook().encode()
             case _:
