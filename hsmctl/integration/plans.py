@@ -214,7 +214,8 @@ def _check_alone(one: Integration, present: Sequence[Integration]) -> None:
 def _check_service(one: Integration, service: ServiceState) -> None:
     if one.unit and not service.known:
         why = "systemd has no such unit" if one.systemd else "systemd is not running, and hsmctl knows no init script"
-        raise Conflict(f"no service {one.unit} on {one.host}", why, "name its systemd unit with --unit")
+        hint = "name its unit with --unit" if one.systemd else "--product java or pkcs11 needs no service"
+        raise Conflict(f"no service {one.unit} on {one.host}", why, hint)
 
 
 def _warnings(change: IntegrationChange, present: Mapping[str, HostFile]) -> Iterator[str]:
@@ -234,6 +235,6 @@ def _removal_warnings(one: Integration) -> Iterator[str]:
         yield "the database cannot open its key store afterwards, and so cannot read encrypted data"
         yield f"the master keys stay on the HSM; {oracle.DATA_LOSS}"
     if one.listen:
-        yield f"{', '.join(one.server_names)} is no longer served on {one.listen}"
+        yield f"{', '.join(one.server_names)} is no longer served on port {one.port}"
     if one.keys:
         yield f"the keys stay on the HSM: {', '.join(key.label for key in one.keys)}"

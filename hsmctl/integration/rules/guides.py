@@ -90,7 +90,7 @@ def _vault(values: GuideValues) -> Iterator[GuideStep]:
     key, hmac = vault_labels(values.key)
     seal = {
         "lib": "/opt/cloudhsm/lib/libcloudhsm_pkcs11.so",
-        "token_label": values.token_label or "LABEL",
+        "token_label": values.token_label or "LABEL, as hsmctl token list shows it",
         "key_label": key,
         "hmac_key_label": hmac,
         "mechanism": "0x1085",
@@ -102,7 +102,7 @@ def _vault(values: GuideValues) -> Iterator[GuideStep]:
         ("hsmctl client configure HOST", "hsmctl client install-ca HOST"),
     )
     yield GuideStep(
-        "Add the seal. CloudHSM refuses read-only sessions, and makes its own IV for AES-GCM, so it uses AES-CBC:",
+        "Add the seal. CloudHSM needs read/write sessions, and AES-CBC because it makes its own IV for AES-GCM:",
         ('seal "pkcs11" {', *(f'  {name} = "{value}"' for name, value in seal.items()), "}"),
     )
     yield GuideStep(

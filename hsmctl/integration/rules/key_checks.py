@@ -118,9 +118,9 @@ def handshake_finding(
 ) -> IntegrationFinding:
     """Whether the server completed a handshake with the key's certificate, for which it must sign with the key."""
     if any(key.certificate.startswith(each.pem) for each in served):
-        return ok("handshake", f"{integration.listen} serves the certificate of {key.label} and signs with its key")
+        return ok("handshake", f"port {integration.port} serves the certificate of {key.label} and signs with the key")
     others = ", ".join(dict.fromkeys(f"{each.subject} until {each.not_after:%Y-%m-%d}" for each in served))
-    says = f"{integration.listen} does not serve the certificate of {key.label}, but {others}"
+    says = f"port {integration.port} does not serve the certificate of {key.label}, but {others}"
     return bad("handshake", says, f"{integration.command('apply')}; no other site may have the same port and name")
 
 

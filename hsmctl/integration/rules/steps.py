@@ -91,7 +91,7 @@ def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceSt
             says = f"leave {one.unit} stopped" if change.removes else f"start {one.unit}"
         yield Step(action=Action.RESTART_SERVICE, says=says, inputs={"verb": verb})
     if one.product in SERVERS and not change.removes:
-        says = f"check that {one.listen} completes a TLS handshake with each key"
+        says = f"check that port {one.port} completes a TLS handshake with each key"
         yield Step(action=Action.CHECK_SERVICE, says=says, effect=Effect.WAIT)
     also = f" and {one.lab_folder}" if change.removes and one.lab_folder else ""
     yield Step(action=Action.DISCARD_SAVED, says=f"delete the saved files{also}")
