@@ -49,3 +49,10 @@ def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may
         return json.loads(text)
     except RecursionError:
         raise ValueError("nested too deeply") from None
+
+
+def reading_fault(error: Exception) -> str:
+    """Why a JSON document could not be read as the expected values."""
+    if isinstance(error, KeyError):
+        return f"it has no member {error}"
+    return str(error) if isinstance(error, ValueError) else "a member has an invalid value"

@@ -30,7 +30,7 @@ class CertificateIssuer:
         csr: bytes,
         order: CertificateOrder,
         *,
-        ca_file: bytes | None = None,
+        ca_file: bytes = b"",
         seconds: float,
     ) -> IssuedCertificate:
         """Sign a request with the named key. `ca_file` holds the CA's certificate or chain; by default the token does.

@@ -1,9 +1,12 @@
 """Keys against C: `key.py list` reads 10,000 objects, `key.py sign` signs with RSA-2048 and P-256 in 1 and 2 processes.
 
+`key.py files` streams a file, and one of ten times its size, under a limit on memory.
+
 Ratios of runs taken in turn. Two processes have a SoftHSM folder each: it stands no two in one.
 """
 
 import os
+import resource
 import shutil
 import statistics
 import subprocess
@@ -29,12 +32,20 @@ MODULE = "/usr/lib/softhsm/libsofthsm2.so"
 PIN, OBJECTS, ROUNDS = "ops_cu:bench", 10_000, 5
 SECONDS, PAIRS = 0.2, 40
 """Short turns and many: the machine is noisy, and what disturbs one turn is to disturb its neighbour as well."""
+SIZES, MEMORY = (20, 200), 150 << 20
+STREAMS = (
+    "sign ec FILE",
+    "mac generic FILE --out FILE.mac",
+    "verify generic FILE --signature FILE.mac",
+    "encrypt aes FILE --algorithm aes-cbc --out FILE.cbc",
+    "decrypt aes FILE.cbc --algorithm aes-cbc --out FILE.plain",
+)
 SIGNING = {"RSA-2048": ("rsa", "rsa-2048"), "P-256": ("ec", "ec-p256")}
 
 
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="hsmctl-bench-") as folder:
-        {"list": listing, "sign": signing}[sys.argv[1]](Path(folder))
+        {"list": listing, "sign": signing, "files": files}[sys.argv[1]](Path(folder))
 
 
 def listing(folder: Path) -> None:
@@ -44,11 +55,7 @@ def listing(folder: Path) -> None:
         ready.generate(spec("aes", "256"))
     copies(next((folder / "a").rglob("[!t]*.object")))
     read = built(folder, "read")
-    (folder / "pin").write_text(PIN.partition(":")[2])
-    (folder / "pin").chmod(0o600)
-    (folder / "config.toml").write_text(CONFIG.format(module=MODULE, pin=folder / "pin"))
-    environ = {**os.environ, "SOFTHSM2_CONF": str(configuration), "HSMCTL_CONFIG": str(folder / "config.toml")}
-    environ |= {"HSMCTL_STATE_HOME": str(folder / "state"), "HSMCTL_CONTEXT": "bench", "TOKEN_PIN": PIN}
+    environ = configured(folder, configuration)
     ours = [str(ROOT / ".venv/bin/hsmctl"), "key", "list", "-o", "name"]
     tool = ["pkcs11-tool", "--module", MODULE, "--token-label", "bench", "--login", "--pin", "env:TOKEN_PIN", "-O"]
     rounds = []
@@ -69,6 +76,39 @@ def listing(folder: Path) -> None:
     print(f"  the listing alone / C {ratio(rounds, 1, 3):.2f}")
     print(f"  the floor: C with class, id and label alone {least:.2f} s: pkcs11-tool / that {ratio(rounds, 2, 4):.1f};")
     print(f"  SoftHSM opens the token and finds all in {none:.2f} s: pkcs11-tool / that {ratio(rounds, 2, 5):.1f}")
+
+
+def configured(folder: Path, configuration: Path) -> dict[str, str]:
+    """The environment in which hsmctl uses the token."""
+    (folder / "pin").write_text(PIN.partition(":")[2])
+    (folder / "pin").chmod(0o600)
+    (folder / "config.toml").write_text(CONFIG.format(module=MODULE, pin=folder / "pin"))
+    environ = {**os.environ, "SOFTHSM2_CONF": str(configuration), "HSMCTL_CONFIG": str(folder / "config.toml")}
+    return environ | {"HSMCTL_STATE_HOME": str(folder / "state"), "HSMCTL_CONTEXT": "bench", "TOKEN_PIN": PIN}
+
+
+def files(folder: Path) -> None:
+    environ = configured(folder, token(folder / "a"))
+    os.chdir(folder)
+    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY, MEMORY))
+    for kind in ("ec", "aes", "generic"):
+        used(f"generate {kind} --label {kind}", environ)
+    for size in SIZES:
+        with Path(str(size)).open("wb") as stream:
+            stream.truncate(size << 20)
+    for line in STREAMS:
+        (small, less), (large, more) = (used(line.replace("FILE", str(size)), environ) for size in SIZES)
+        print(f"{line}: {small:.1f} and {large:.1f} s ({large / small:.1f}), {less:.0f} and {more:.0f} MiB")
+
+
+def used(line: str, environ: dict[str, str]) -> tuple[float, float]:
+    """Processor seconds of a key command with its agent, and MiB of the larger process."""
+    command = [ROOT / ".venv/bin/hsmctl", "key", *line.split()]
+    with subprocess.Popen(command, env=environ, stdout=subprocess.DEVNULL) as running:
+        _, status, usage = os.wait4(running.pid, 0)
+    if status:
+        sys.exit(f"key {line} failed")
+    return usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024
 
 
 def signing(folder: Path) -> None:

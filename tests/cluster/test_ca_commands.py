@@ -21,6 +21,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
+from hsmctl.cluster.io.ca_signing import create_ca
 from hsmctl.cluster.io.certificate_rules import X509Checker
 
 
@@ -180,3 +181,13 @@ def test_a_key_without_a_certificate_on_the_token_needs_a_file(world: CaWorld) -
     world.verified()
     world.works("key", "generate", "ec", "--label", "bare", "--on", "vault")
     refused(world, sign(world, "bare"), ExitCode.CONFLICT, "vault holds 0 with its id")
+
+
+def test_a_ca_in_one_file_signs_and_its_key_is_not_stored(world: CaWorld) -> None:
+    world.verified()
+    Path("passphrase").touch(0o600)
+    Path("passphrase").write_text("a passphrase")
+    Path("both.pem").write_bytes(b"".join(create_ca("both", Secret("a passphrase"), world.clock.now(), rsa_key=False)))
+    files = ("--ca-key", "both.pem", "--ca-cert", "both.pem", "--ca-passphrase-file", "passphrase")
+    world.works("cluster", "init", "sign", CLUSTER, *files)
+    assert "PRIVATE KEY" not in world.ceremonies.documents[CLUSTER, "anchor.pem"]

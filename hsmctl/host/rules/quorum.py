@@ -16,7 +16,7 @@ from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.host.rules.user import HsmUser
 
@@ -154,7 +154,9 @@ def parse_bundle(text: str) -> ApprovalBundle:
         found = ApprovalBundle(needs=int(raw["needs"]), expires_at=expires, token=token, approvers=able, **words)
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise UsageError(
-            "the bundle", "it is not a file that --bundle wrote", "ask the requester for the file again"
+            "the bundle",
+            f"it is not a file that --bundle wrote: {reading_fault(error)}",
+            "ask the requester for the file again",
         ) from error
     if version > BUNDLE_VERSION:
         raise Conflict(

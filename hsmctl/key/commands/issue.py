@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
@@ -105,7 +106,9 @@ def issue_certificate(
     )
     check_new_file(out)
     request = read_all(csr, "request", choice.seconds)
-    ca_file = read_all(ca_cert, "certificate", choice.seconds) if ca_cert else None
+    ca_file = read_all(ca_cert, "certificate", choice.seconds) if ca_cert else b""
+    if ca_cert and not ca_file:
+        raise UsageError(ca_cert, "the file is empty", "give the CA's certificate")
     issued = session.hsmctl.keys.issuer.issue(
         choice.single_token(name.uri), name, request, order, ca_file=ca_file, seconds=choice.seconds
     )

@@ -28,6 +28,7 @@ class Content(StrEnum):
     REQUEST = "certificate signing request"
     REVOCATIONS = "certificate revocation list"
     PKCS12 = "PKCS#12 keystore"
+    PARAMETERS = "DH or DSA parameter set"
     JSON = "JSON document"
 
 
@@ -63,6 +64,8 @@ _SHAPES = {
 """By the tags of the first three members of the outer SEQUENCE."""
 _TIMES = {23, 24}
 _SSH_KEY = re.compile(r"(?<!\S)((?:ssh|ecdsa|sk)-\S{1,60})[ \t]+(AAAA\S+)")
+_BASE64_PEM = "LS0tLS1CRUdJTi"
+"""The beginning of PEM that was encoded once more, as in a Kubernetes secret."""
 _TO_PKCS12 = "convert it: keytool -importkeystore -srckeystore FILE -destkeystore new.p12"
 _OTHER_FILES = (
     (b"\xfe\xed\xfe\xed", "a Java keystore (JKS)", _TO_PKCS12),
@@ -90,8 +93,10 @@ def file_parts(data: bytes) -> list[FilePart]:
     """
     text = text_of(data).strip()
     _refuse_other_formats(data, text)
-    if text.startswith(("{", "[")) and ('"kty"' in text or "-----BEGIN" not in text):
-        return [FilePart(Content.JSON, text.encode())] if '"' in text or lookalike(text) else []
+    if '"kty"' in text or (re.match(r'[{\[\s]+["\u201c]\w+.\s*:', text) and "-----BEGIN" not in text):
+        return [FilePart(Content.JSON, text.encode())]
+    if text.startswith(_BASE64_PEM):
+        data = binary_of(data)
     lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
     ssh = dict.fromkeys(" ".join(found) for line in lines for found in _SSH_KEY.findall(line))
     parts = [part for block in dict.fromkeys(pem_blocks(data)) for part in _pem_parts(block)]
@@ -119,6 +124,8 @@ def _refuse_other_formats(data: bytes, text: str) -> None:
 def _pem_parts(block: PemBlock) -> list[FilePart]:
     if block.label == "EC PARAMETERS":  # `openssl ecparam` writes them before the key, which has them too
         return []
+    if block.label.endswith("PARAMETERS"):
+        return [FilePart(Content.PARAMETERS, block.der)]
     if block.headers or block.label.startswith("OPENSSH"):
         return [FilePart(Content.PRIVATE, block.pem)]
     by_label = (content for end, content in _LABELS.items() if block.label.endswith(end))

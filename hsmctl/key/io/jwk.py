@@ -11,7 +11,7 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64
 from hsmctl.base.text_file import lookalike
@@ -42,13 +42,9 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
         raw = _chosen(json_document(data), kid)
         lost = "tokens cannot keep the key's restriction to PSS" if str(raw.get("alg")).startswith("PS") else ""
         return replace(_key(raw, kind), purpose=_purpose(raw), warning=lost)
-    except KeyError as error:
-        raise UsageError(what, f"it has no member {error}", hint) from error
-    except (TypeError, AttributeError) as error:
-        raise UsageError(what, "a member has the wrong type", hint) from error
-    except (ValueError, ArithmeticError) as error:
+    except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError) as error:
         odd = lookalike(data.decode(errors="replace"))
-        raise UsageError(what, f"{error}; it contains {odd}" if odd else str(error), hint) from error
+        raise UsageError(what, reading_fault(error) + f"; it contains {odd}" * bool(odd), hint) from error
 
 
 def _chosen(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSON
@@ -74,7 +70,7 @@ def _key(raw: Mapping[str, Any], kind: str) -> Imported:
         return _ec_jwk(raw)
     if key_type == "OKP" and raw["crv"] in _PAIRS:
         return _okp_jwk(raw)
-    why = f"its type is {key_type} {raw.get('crv', '')}".strip()
+    why = f"its type is {key_type!r} {raw.get('crv', '')}".strip()
     raise UsageError("unsupported JSON Web Key", why, "use oct, RSA, EC, or OKP with Ed25519 or X25519")
 
 

@@ -156,7 +156,8 @@ def _only_part(parts: list[FilePart], kind: str) -> FilePart:
     if not parts:
         why = "it is not PEM, complete DER, PKCS#12, JWK or an OpenSSH key"
         raise UsageError("cannot read the key", why, "for raw bytes, hex or base64, give the type with --kind")
-    chosen = [part for part in parts if part.content is _CONTENTS.get(kind, part.content)]
+    objects = (part for part in parts if part.content is not Content.PARAMETERS)
+    chosen = [part for part in objects if part.content is _CONTENTS.get(kind, part.content)]
     if len(chosen) == 1 and chosen[0].content in _CONTENTS.values():
         return chosen[0]
     raise wrong_content(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,6 +11,7 @@ from contextlib import suppress
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
 from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 from cryptography.x509.oid import PublicKeyAlgorithmOID
@@ -19,6 +21,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.key.io.file_formats import Content, FilePart
 from hsmctl.key.io.public_keys import pss_only_error, refuse_pss_only
 
+_logger = logging.getLogger(__name__)
 _KEY_BAG = bytes.fromhex("060b2a864886f70d010c0a0102")
 """The object identifier in front of each key of a PKCS#12 keystore; `cryptography` returns only the first key."""
 _CHECK = "check it: openssl pkey -noout -check -in FILE"
@@ -36,7 +39,7 @@ def load_private_key(data: bytes, passphrase: Callable[[], Secret]) -> object:
     except TypeError:  # it is encrypted
         return _decrypt(data, passphrase().reveal().encode())
     except ValueError as error:
-        why = "it is damaged, or it only refers to a key in CloudHSM (reference PEM)"
+        why = "it is damaged, has more than two primes, or only refers to a key in CloudHSM (reference PEM)"
         raise UsageError("cannot read the private key", why, _CHECK) from error
 
 
@@ -87,7 +90,11 @@ def _decrypt(data: bytes, password: bytes) -> object:
         key = _load(data, password)
     except (InvalidTag, TypeError, ValueError) as error:
         raise UsageError("cannot decrypt the private key", "the passphrase is wrong", _CHECK) from error
-    refuse_pss_only(_decrypted_pkcs8(data, password))
+    if isinstance(key, rsa.RSAPrivateKey) and not data.startswith(b"-----"):
+        plain = _decrypted_pkcs8(data, password)
+        refuse_pss_only(plain)
+        if not plain:
+            _logger.warning("if this key is restricted to RSA-PSS, which hsmctl cannot see here, the token loses that")
     return key
 
 
@@ -98,6 +105,8 @@ def _decrypted_pkcs8(der: bytes, password: bytes) -> bytes:
     try:
         sealed = EncryptedPrivateKeyInfo.load(der)
         how = sealed["encryption_algorithm"]
+        if how.kdf != "pbkdf2":
+            return b""
         key = hashlib.pbkdf2_hmac(how.kdf_hmac, password, how.kdf_salt, how.kdf_iterations, how.key_length)
         cipher = algorithms.AES(key) if how.encryption_cipher == "aes" else TripleDES(key)
         return Cipher(cipher, modes.CBC(how.encryption_iv)).decryptor().update(sealed["encrypted_data"].native)

@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.json_encoding import encoded
 from hsmctl.base.private_files import write_private
@@ -39,7 +39,7 @@ def load(path: Path) -> Baseline:
     except OSError as error:
         raise Denied(str(path), error.strerror or str(error), f"ls -l {shell_word(path)}") from error
     except (KeyError, TypeError, ValueError) as error:
-        raise UsageError(str(path), f"not a valid baseline file: {error!r}", _HINT) from error
+        raise UsageError(str(path), f"not a valid baseline file: {reading_fault(error)}", _HINT) from error
 
 
 def save(path: Path, found: Baseline) -> None:
