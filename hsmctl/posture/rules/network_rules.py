@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.rules.exposure import AccessFound
+from hsmctl.net.rules.cidr import Cidr
+from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
 from hsmctl.net.rules.route import TargetKind
 from hsmctl.net.rules.security_group import SecurityGroup
 from hsmctl.posture.rules.account import SubnetSettings
@@ -21,7 +22,8 @@ def exposure(found: NetworkAccess, _: ClusterFacts) -> Iterator[Observation]:
     for each in found.exposure.opened:
         says = f"{each.source.name} can reach {', '.join(dict.fromkeys(hsm for hsm, _ in each.reaches))}"
         if each.sure:
-            yield broken(says, each.source.name, _closing(each, found))
+            fix = _closing(each, found)
+            yield broken(says, each.source.name, fix and f"{fix}  # first give clients in this range their own rule")
         else:
             yield unknown(f"{each.source.name} may reach the HSMs: a part of its path is unknown", each.source.name)
     for gap in found.exposure.gaps:
@@ -85,13 +87,17 @@ def _of_group(
 
 
 def _closing(opened: AccessFound, found: NetworkAccess) -> str:
-    """The commands that remove the rules for exactly this address range; empty if there is no such rule."""
+    """The commands that remove the rules that admit an address range; empty if they are about other ports too."""
+    if opened.source.kind is not AccessSourceKind.RANGE:
+        return ""
+    admitted = Cidr.parse(opened.source.name)
     groups = [group for name in opened.group_ids if (group := found.snapshot.groups.get(name))]
     return "; ".join(
-        _revoke(group.id, rule.ports, opened.source.name)
+        _revoke(group.id, rule.ports, str(cidr))
         for group in groups
         for rule in group.ingress
-        if opened.source.name in map(str, rule.cidrs) and _FIRST_PORT <= rule.ports[0] <= rule.ports[1] <= _LAST_PORT
+        for cidr in rule.cidrs
+        if cidr.covers(admitted) and _FIRST_PORT <= rule.ports[0] <= rule.ports[1] <= _LAST_PORT
     )
 
 
