@@ -170,7 +170,7 @@ class ClusterServices(ReadingServices):
             clock=self.clock,
             tokens=self.tokens,
             login=self.login,
-            sync=self.sync,
+            sync=lambda: self.sync,
             journal=self.journal,
             guard=self.check_may_write,
         )

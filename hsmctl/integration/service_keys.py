@@ -108,7 +108,7 @@ class ServiceKeys:
     @cached_property
     def readings(self) -> Sequence[Reading]:
         """What each replica lists, read once; raises the first error if none could be read."""
-        readings = list(self._service.sync.readings(self.replicas, seconds=SECONDS / 2))
+        readings = list(self._service.sync().readings(self.replicas, seconds=SECONDS / 2))
         if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
             raise first.error
         return readings
@@ -162,7 +162,7 @@ class ServiceKeys:
     @property
     def _service(self) -> KeyService:
         key, login = self.services.key, self.door.login
-        return replace(key, login=login, sync=replace(key.sync, login=login))
+        return replace(key, login=login, sync=lambda: replace(key.sync(), login=login))
 
 
 def _reported(session: ConsoleSession, identity: Identity) -> Sequence[ReportedKey]:

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
+from hsmctl.base.evidence import Ok
 from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Journal
 from hsmctl.key.import_errors import generate_or_explain
-from hsmctl.sync.replica_check import SyncService
 from hsmctl.token.ports import Login, Tokens
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Replica
-from hsmctl.token.rules.return_values import LOST
-from hsmctl.token.token_opener import log_lost_session, lost_twice_error, time_share
+from hsmctl.token.token_opener import TokenOpener, time_share
+
+if TYPE_CHECKING:
+    from hsmctl.sync.replica_check import SyncService
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +53,7 @@ class KeyService:
     clock: Clock
     tokens: Tokens
     login: Callable[[Replica], Login]
-    sync: SyncService
+    sync: Callable[[], SyncService]
     journal: Journal
     guard: Callable[[], str | None]
     """Raises Denied if the context does not allow changes; returns the reason for changing a protected one."""
@@ -66,31 +68,15 @@ class KeyService:
             HsmctlError: No replica answered; this is the last one's error.
         """
         error: Exception = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-        deadline = self.clock.monotonic() + seconds
+        door = TokenOpener(clock=self.clock, tokens=self.tokens, login=self.login)
+        deadline = door.deadline(replicas, seconds)
         for place, replica in enumerate(replicas):
-            until = self.clock.monotonic() + time_share(deadline, self.clock, len(replicas) - place - 1)
-            outcome = self._read(replica, until)
-            if isinstance(outcome, Ok):
-                return Listing(replica=replica, inventory=outcome.value)
-            error = outcome.error
-            if isinstance(error, Denied):
-                break
+            share = time_share(deadline, self.clock, len(replicas) - place - 1)
+            try:
+                return door.look([replica], share, lambda at, token: Listing(replica=at, inventory=token.inventory()))
+            except (Conflict, DeviceError, Unreachable) as failed:
+                error = Unreachable(replica.name, replica.absent, "hsmctl hsm list") if replica.absent else failed
         raise error
-
-    def _read(self, replica: Replica, deadline: float) -> Outcome[Inventory]:
-        """Read a replica; a lost session is opened again once, with a warning."""
-        outcome = self._once(replica, deadline)
-        error = _lost_session(outcome)
-        if error is None:
-            return outcome
-        log_lost_session(replica, error)
-        outcome = self._once(replica, deadline)
-        error = _lost_session(outcome)
-        return outcome if error is None else Failed(lost_twice_error(replica, error))
-
-    def _once(self, replica: Replica, deadline: float) -> Outcome[Inventory]:
-        (reading,) = self.sync.readings([replica], seconds=max(0.0, deadline - self.clock.monotonic()))
-        return reading.outcome
 
     def generate(
         self, replicas: Sequence[Replica], spec: KeySpec, *, seconds: float, allow_duplicate: bool = False
@@ -108,7 +94,7 @@ class KeyService:
             raise Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
         login = self.login(replicas[0])
         deadline = self.clock.monotonic() + seconds
-        for reading in self.sync.readings(replicas, seconds=seconds):
+        for reading in self.sync().readings(replicas, seconds=seconds):
             if isinstance(reading.outcome, Ok) and not allow_duplicate:
                 _check_name_is_free(spec, reading.outcome.value, reading.replica)
         place = {"on": replicas[0].name, "cluster_id": replicas[0].realm or None}
@@ -144,7 +130,7 @@ class KeyService:
         wanted = {(key.identity, key.material) for key in keys}
         while True:
             left = max(0.5, deadline - self.clock.monotonic())
-            readings = list(self.sync.readings(replicas, seconds=left))
+            readings = list(self.sync().readings(replicas, seconds=left))
             seen = {
                 reading.replica.name
                 for reading in readings
@@ -162,12 +148,6 @@ class KeyService:
                     fingerprints=fingerprints_for_uris(listed),
                 )
             self.clock.sleep(0.2)
-
-
-def _lost_session(outcome: Outcome[Inventory]) -> DeviceError | None:
-    """The error, if it means that the session was lost."""
-    error = outcome.error if isinstance(outcome, Failed) else None
-    return error if isinstance(error, DeviceError) and error.ckr in LOST else None
 
 
 def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -> None:

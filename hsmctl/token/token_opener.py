@@ -44,7 +44,7 @@ class TokenOpener:
             DeviceError: The token refused.
         """
         error: HsmctlError = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-        end = self._deadline(replicas, seconds)
+        end = self.deadline(replicas, seconds)
         asked = [replica for replica in replicas if not replica.absent]
         for place, replica in enumerate(asked):
             until = self.clock.monotonic() + time_share(end, self.clock, len(asked) - place - 1)
@@ -62,7 +62,7 @@ class TokenOpener:
             HsmctlError: As in `look`. After Unreachable during the work, the requested change may have been made.
         """
         error: HsmctlError = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-        deadline = self._deadline(replicas, seconds)
+        deadline = self.deadline(replicas, seconds)
         with ExitStack() as stack:
             for replica in (each for each in replicas if not each.absent):
                 try:
@@ -79,7 +79,7 @@ class TokenOpener:
         with self.opened(replicas, seconds) as (replica, token):
             return work(replica, token)
 
-    def _deadline(self, replicas: Sequence[Replica], seconds: float) -> float:
+    def deadline(self, replicas: Sequence[Replica], seconds: float) -> float:
         """The end of the time limit, which begins when the password has been typed."""
         if first := next((each for each in replicas if not each.absent), None):
             self.login(first)
@@ -93,14 +93,14 @@ class TokenOpener:
         except DeviceError as error:
             if error.ckr not in LOST:
                 raise
-            log_lost_session(replica, error)
+            _log_lost_session(replica, error)
         try:
             with self.tokens.open(replica, login, deadline) as token:
                 return work(replica, token)
         except DeviceError as error:
             if error.ckr not in LOST:
                 raise
-            raise lost_twice_error(replica, error) from error
+            raise _lost_twice_error(replica, error) from error
 
 
 def time_share(deadline: float, clock: Clock, others: int) -> float:
@@ -113,12 +113,12 @@ def time_share(deadline: float, clock: Clock, others: int) -> float:
     return left / 2 if others else left
 
 
-def log_lost_session(replica: Replica, error: DeviceError) -> None:
+def _log_lost_session(replica: Replica, error: DeviceError) -> None:
     """Log that a session was lost and is opened again."""
     _logger.warning("%s lost the session (%s): opened again, once", replica.name, error.ckr)
 
 
-def lost_twice_error(replica: Replica, error: DeviceError) -> Unreachable:
+def _lost_twice_error(replica: Replica, error: DeviceError) -> Unreachable:
     """The error for a token that lost two sessions in a row."""
     why = f"it lost two sessions in a row ({error.ckr})"
     return Unreachable(f"no answer from {replica.name}", why, "hsmctl token list; hsmctl explain " + error.ckr)

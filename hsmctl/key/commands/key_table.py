@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 from hsmctl.base.text_format import brief
 from hsmctl.cli.table import Column, table
@@ -50,11 +51,16 @@ def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:
         key_type=key.key_type,
         bits=key.bits,
         curve=key.curve,
-        attributes=tuple(sorted(key.attributes)),
+        attributes=_sorted(key.attributes),
         fingerprint_kind=key.material.kind if key.material else None,
         fingerprint=key.material.digest if key.material else None,
         uri=uri_of(key.identity, token, fingerprint),
     )
+
+
+@lru_cache(maxsize=1024)
+def _sorted(attributes: frozenset[str]) -> tuple[str, ...]:
+    return tuple(sorted(attributes))
 
 
 def filter_cells(shown: KeyRow) -> tuple[str, ...]:

@@ -34,7 +34,7 @@ _SHARED, _NONE = "shared-", "none"
 """Parts of `x-fingerprint`: several objects have it; the object has no fingerprint."""
 _SAFE = ":[]@!$'()*+,=&"
 """Characters that need no encoding in a value, beside letters, digits and `_.-~` (section 2.3: pk11-path-chars)."""
-_BYTES = tuple(f"%{byte:02X}" for byte in range(256))
+_PLAIN = re.compile(rb"[\w.~-]*")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,5 +196,5 @@ def _attributes(part: str, separator: str, known: Sequence[str], text: str) -> d
 def _encoded(value: bytes, *, all_of_it: bool = False) -> str:
     """Percent-encode a value; for ids every byte is encoded, as is usual."""
     if all_of_it:
-        return "".join(map(_BYTES.__getitem__, value))
-    return quote_from_bytes(value, safe=_SAFE)
+        return "%" + value.hex("%").upper() if value else ""
+    return value.decode() if _PLAIN.fullmatch(value) else quote_from_bytes(value, safe=_SAFE)
