@@ -104,6 +104,17 @@ def _certificate(key: str, path: Path) -> Iterator[SettingProblem]:
         yield SettingProblem(key, str(error), error.hint)
 
 
+def _library(path: Path) -> Iterator[SettingProblem]:
+    """Whether the file can be a shared library; it is not loaded."""
+    missing = list(_file("module", path))
+    yield from missing
+    if not missing:
+        with path.open("rb") as stream:
+            start = stream.read(64)
+        if start and b"\0" not in start:
+            yield SettingProblem("module", f"{path} is text, not a PKCS#11 library", "give the path of the .so file")
+
+
 def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
     """Whether the source of a secret can be used; only files are read, and nothing is asked for or run."""
     if source is not None and source.kind is SourceKind.FILE:
@@ -121,7 +132,7 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
             "host", f"no client is named {token.host!r}", nearest(token.host, hosts) or "add it to clients"
         )
     if not token.host:
-        yield from _file("module", Path(token.module))
+        yield from _library(Path(token.module))
         for name, value in token.environment.items():
             if value.startswith("/") and not Path(value).exists():
                 yield SettingProblem(f"environment.{name}", f"there is no file {value}", "correct the path")

@@ -75,6 +75,7 @@ PROBLEMS = {
     '[[context.prod.clients]]\nname = "a"\nsource = "10.0.0.256"': "line 4: context.prod.clients[0].source: ",
     '[[context.prod.tokens]]\nname = "a"\nmodule = "/no.so"': "context.prod.tokens[0].module: there is no file /no.so",
     '[[context.prod.tokens]]\nname = "a"\nmodule = "/bin/sh"\nuser = "ops"': "tokens[0].user: only CloudHSM has users",
+    f'[[context.prod.tokens]]\nname = "a"\nmodule = "{__file__}"': "not a PKCS#11 library",
     '[ui]\ntheme = "hsmctl-blue"': "ui.theme: ",
     '[ui.keys]\nnonsense = "f5"': "ui.keys: ",
 }

@@ -65,7 +65,7 @@ def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:
     """What the terminal UI would refuse; it is imported only if the file has settings for it."""
     if ui.theme or ui.keys:
         for key, error in import_module("hsmctl.screens").invalid_settings(ui):
-            yield key, str(error), error.hint
+            yield key, str(error), 'theme = "hsmctl"' if key == "ui.theme" else error.hint
 
 
 def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> Iterator[tuple[str, str, str]]:

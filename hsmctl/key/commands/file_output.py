@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 import click
 
-from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, shell_word
 from hsmctl.cli.view import Page, View
@@ -145,6 +145,7 @@ def new_file(path: Path, *, secret: bool = False, replaces: bool = False) -> Ite
     Raises:
         Conflict: The file exists and may not be replaced.
         Denied: The file cannot be written.
+        Unreachable: The disk is full, or failed.
     """
     check_new_file(None if replaces else path)
     hidden = path.with_name(f".hsmctl-{os.urandom(8).hex()}")
@@ -160,6 +161,9 @@ def new_file(path: Path, *, secret: bool = False, replaces: bool = False) -> Ite
         hidden.rename(path)
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
         raise Denied(str(path), error.strerror or str(error), f"ls -ld {shell_word(path.parent)}") from error
+    except OSError as error:
+        hint = f"check the free space: df -h {shell_word(path.parent)}"
+        raise Unreachable(f"{path} cannot be written", error.strerror or str(error), hint) from error
     finally:
         with suppress(OSError):
             hidden.unlink()
