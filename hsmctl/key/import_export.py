@@ -160,7 +160,6 @@ class KeyMove:
             unwrapping = find_one(token, by, _UNWRAPS, replica.name)
             check_key_type(unwrapping, mechanism.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
-            fields["class"] = object_class
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             template = {"class": 4 if secret else 3, "key_type": number, **uses}
             how, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), binary_of(data))

@@ -84,7 +84,7 @@ def journal_origins(
         elif kind == "key-generated" and label in begun:
             identity, at = begun.pop(label)
             known.setdefault(identity, KeyOrigin(at=at, made=True, source=f"hsmctl made it on {at:%Y-%m-%d}"))
-        elif kind in ("key-import", "key-unwrap") and "class" in record and record.get("on") in places:
+        elif kind == "key-import" and record.get("on") in places:
             at = datetime.fromisoformat(str(record["at"]))
             known.setdefault(
                 _identity(record),
