@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.gc_tuning import GcTuning
 from hsmctl.screens.places.fleet import FleetScreen
+from hsmctl.screens.places.overall_place import OverallScreen
 from hsmctl.screens.places.place import Location, PlaceScreen
-from hsmctl.screens.places.registry import create_screen
+from hsmctl.screens.places.registry import commands_by_screen, screen_class
 from hsmctl.screens.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals, terminal_is_gone
 from hsmctl.screens.state.background_threads import start
@@ -18,7 +19,7 @@ from hsmctl.screens.state.command import command_of_action
 from hsmctl.screens.state.command_forms import CommandForms
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.session_group import SessionGroup, UnopenedContext
+from hsmctl.screens.state.session_group import UnopenedContext
 from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.theme import DARK, PLACE_CSS, THEMES, WINDOW_CSS, row_cursor
@@ -148,8 +149,6 @@ class HsmctlApp(SessionApp):
 
     def _load_screens(self) -> None:
         """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
-        from hsmctl.screens.places.all_commands import commands_by_screen
-
         start(commands_by_screen)
 
     async def on_event(self, event: Event) -> None:
@@ -203,17 +202,19 @@ class HsmctlApp(SessionApp):
             self.push_screen(place)
 
     def _create(self, where: Location) -> PlaceScreen | None:
+        """Return the screen; None if it needs a cluster and there is none."""
+        from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
+
         noun, cluster, item = where
         whose = (self.several.of(cluster) if cluster else None) or self.survey
-        place = create_overall_screen(noun, self.several)
-        if noun == "hsm" and cluster:
-            from hsmctl.screens.places.hsm import HsmScreen
-
-            place = HsmScreen(whose, cluster, str(item or ""))
-        place = place or create_screen(noun, whose, cluster)
-        if place is None:
+        kind = screen_class(noun, by_coverage=whose.by_coverage)
+        make: Callable[..., PlaceScreen] = kind
+        if not issubclass(kind, ClusterPlaceScreen):
+            return make(self.several if issubclass(kind, OverallScreen) else whose)
+        if cluster is None:
             self.notify(f"which cluster? :{noun} NAME", severity="warning", markup=False)
-        return place
+            return None
+        return make(whose, cluster, item or "") if noun == "hsm" else make(whose, cluster)
 
     def show_fleet(self) -> None:
         """Show the clusters of `several`, which has changed."""
@@ -255,16 +256,3 @@ class HsmctlApp(SessionApp):
         """Redraw the header and the key line of the current screen."""
         if isinstance(self.screen, PlaceScreen):
             self.screen.update_header()
-
-
-def create_overall_screen(noun: str, several: SessionGroup) -> PlaceScreen | None:
-    """Return the screen if it is about all contexts shown."""
-    if noun == "attention":
-        from hsmctl.screens.places.attention import AttentionScreen
-
-        return AttentionScreen(several)
-    if noun == "overview":
-        from hsmctl.screens.places.overview import OverviewScreen
-
-        return OverviewScreen(several)
-    return FleetScreen(several) if noun == "fleet" else None

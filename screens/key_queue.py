@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -20,7 +20,7 @@ from textual.events import Callback, Key, Paste
 
 BURST = 0.05
 """Keys that follow each other within this many seconds are one burst."""
-LONGEST_WAIT = 3.0
+LONGEST_WAIT = 10.0
 """Seconds after which the next key is delivered although a widget is still busy."""
 
 
@@ -48,15 +48,25 @@ class KeyQueue:
     async def flush(self) -> None:
         """Deliver the waiting keys, unless the window they are meant for is still to come."""
         while self._waiting and self._app.screen_stack and not self._covered:
-            screen, focused = self._app.screen, self._app.focused
+            screen = self._app.screen
             if screen is not self._ready:
                 await _handled(screen)
                 self._ready = screen
                 continue
-            await self._deliver(self._waiting.popleft())
-            if focused is not None and (screen.is_modal or not isinstance(focused, Table)):
-                for node in focused.ancestors_with_self[:-1]:
-                    await _handled(node)
+            event = self._waiting.popleft()
+            involved = self._involved(event)
+            await self._deliver(event)
+            for node in involved:
+                await _handled(node)
+
+    def _involved(self, event: Key | Paste) -> Sequence[DOMNode]:
+        """Return the widgets to wait for, in order. Twice each, because one may answer with a message to itself."""
+        focused = self._app.focused
+        if focused is None or (isinstance(focused, Table) and not self._app.screen.is_modal):
+            return ()
+        if isinstance(event, Key) and focused.check_consume_key(event.key, event.character):
+            return (focused,)
+        return [node for node in focused.ancestors_with_self[:-1] for _ in range(2)]
 
     def drop(self) -> None:
         """Forget the waiting keys and the rest of their burst, because the window they were meant for will not open."""

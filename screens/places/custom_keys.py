@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from difflib import get_close_matches
 
+from hsmctl.screens.places.registry import commands_by_screen
 from hsmctl.screens.state.command_list import ALL
 
 from hsmctl.base.errors import UsageError
@@ -38,6 +39,4 @@ def checked_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
 
 def _all_keys() -> dict[str, str]:
     """Return the default keys of all commands. Slow, so called only if a command of a single screen is configured."""
-    from hsmctl.screens.places.all_commands import commands_by_screen
-
     return {command.name: command.key for _, command in commands_by_screen()}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact
 from hsmctl.screens.widgets.glyph import TextRole
@@ -25,7 +26,7 @@ MATERIALS = {
 
 def finding_fact(finding: Violation) -> Fact:
     """Return a broken lint rule and how to fix it."""
-    return finding.rule.rule_id, f"{finding.saw}; {finding.rule.fix}"
+    return finding.rule.rule_id, f"{finding.saw}; {ui_hint(finding.rule.fix)}"
 
 
 def key_facts(key: Key) -> Iterable[Fact]:

@@ -1,97 +1,46 @@
-"""Create screens by name. Each is imported when it is first opened."""
+"""All screens by name. Each is imported when it is first needed."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import cache
+from importlib import import_module
+from typing import Any
 
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.command import UiCommand
 
-if TYPE_CHECKING:
-    from hsmctl.screens.places.place import PlaceScreen
-
-    from hsmctl.aws.cluster import Cluster
-
-
-def create_screen(noun: str, survey: ContextSession, cluster: Cluster | None) -> PlaceScreen | None:
-    """Return the screen; None if it needs a cluster and there is none."""
-    if cluster is None:
-        return _of_estate(noun, survey)
-    return _of_estate(noun, survey) or _of_cluster(noun, survey, cluster)
-
-
-def _of_estate(noun: str, survey: ContextSession) -> PlaceScreen | None:
-    match noun:
-        case "operation":
-            from hsmctl.screens.places.operation import OperationScreen
-
-            return OperationScreen(survey)
-        case "kms":
-            from hsmctl.screens.places.kms import KmsScreen
-
-            return KmsScreen(survey)
-        case "lab":
-            from hsmctl.screens.places.lab import LabScreen
-
-            return LabScreen(survey)
-        case "integration":
-            from hsmctl.screens.places.integration import IntegrationScreen
-
-            return IntegrationScreen(survey)
-        case "team":
-            from hsmctl.screens.places.team import TeamScreen
-
-            return TeamScreen(survey)
-        case "metrics":
-            from hsmctl.screens.places.metrics import MetricsScreen
-
-            return MetricsScreen(survey)
-        case "log":
-            from hsmctl.screens.places.log import LogScreen
-
-            return LogScreen(survey)
-        case _:
-            return None
+_SCREENS = {
+    "fleet": "fleet.FleetScreen",
+    "cluster": "cluster.ClusterScreen",
+    "sync": "sync.SyncScreen",
+    "key": "key.KeyScreen",
+    "net": "net.NetScreen",
+    "user": "user.UserScreen",
+    "ceremony": "initialization.InitializationScreen",
+    "timeline": "timeline.TimelineScreen",
+    "kms": "kms.KmsScreen",
+    "posture": "posture.PostureScreen",
+    "recovery": "recovery.RecoveryScreen",
+    "integration": "integration.IntegrationScreen",
+    "operation": "operation.OperationScreen",
+    "lab": "lab.LabScreen",
+    "team": "team.TeamScreen",
+    "metrics": "metrics.MetricsScreen",
+    "log": "log.LogScreen",
+    "hsm": "hsm.HsmScreen",
+    "attention": "attention.AttentionScreen",
+    "overview": "overview.OverviewScreen",
+}
+"""Module and class. A command that several screens have leads to the first of them."""
+_COVERAGE = "sync_coverage.CoverageScreen"
 
 
-def _of_cluster(noun: str, survey: ContextSession, cluster: Cluster) -> PlaceScreen:
-    match noun:
-        case "sync" if survey.by_coverage:
-            from hsmctl.screens.places.sync_coverage import CoverageScreen
+def screen_class(noun: str, *, by_coverage: bool = False) -> Any:  # noqa: ANN401 - naming the base would be an import circle
+    """Return the class of a screen. `by_coverage` means that HSMs cannot be asked one by one."""
+    module, name = (_COVERAGE if noun == "sync" and by_coverage else _SCREENS[noun]).split(".")
+    return getattr(import_module(f"{__package__}.{module}"), name)
 
-            return CoverageScreen(survey, cluster)
-        case "sync":
-            from hsmctl.screens.places.sync import SyncScreen
 
-            return SyncScreen(survey, cluster)
-        case "key":
-            from hsmctl.screens.places.key import KeyScreen
-
-            return KeyScreen(survey, cluster)
-        case "net":
-            from hsmctl.screens.places.net import NetScreen
-
-            return NetScreen(survey, cluster)
-        case "ceremony":
-            from hsmctl.screens.places.initialization import InitializationScreen
-
-            return InitializationScreen(survey, cluster)
-        case "timeline":
-            from hsmctl.screens.places.timeline import TimelineScreen
-
-            return TimelineScreen(survey, cluster)
-        case "posture":
-            from hsmctl.screens.places.posture import PostureScreen
-
-            return PostureScreen(survey, cluster)
-        case "recovery":
-            from hsmctl.screens.places.recovery import RecoveryScreen
-
-            return RecoveryScreen(survey, cluster)
-        case "user":
-            from hsmctl.screens.places.user import UserScreen
-
-            return UserScreen(survey, cluster)
-        case _:
-            from hsmctl.screens.places.cluster import ClusterScreen
-
-            return ClusterScreen(survey, cluster)
+@cache
+def commands_by_screen() -> tuple[tuple[str, UiCommand], ...]:
+    """Return each command with the name of its screen. This imports every screen."""
+    return tuple((noun, command) for noun in _SCREENS for command in screen_class(noun).commands)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from hsmctl.screens.places.registry import commands_by_screen
 from hsmctl.screens.state.command import Situation, UiCommand, has_client_host, in_lab, needs_initialization
 
 
@@ -19,8 +20,6 @@ def reachable_commands(own: Sequence[UiCommand], place: Situation) -> tuple[UiCo
 
     `:sign`, `:verify` and `:csr` mean the steps of the initialization only while the cluster needs one.
     """
-    from hsmctl.screens.places.all_commands import commands_by_screen
-
     initializing = needs_initialization(place)
     found = {command.name: command for command in own}
     for noun, command in sorted(commands_by_screen(), key=lambda pair: (pair[0] == "ceremony") != initializing):
@@ -30,8 +29,6 @@ def reachable_commands(own: Sequence[UiCommand], place: Situation) -> tuple[UiCo
 
 def screen_of(name: str) -> str:
     """Return the name of the screen that has this command; the fleet only if no other has it."""
-    from hsmctl.screens.places.all_commands import commands_by_screen
-
     return next((noun for noun, command in commands_by_screen() if command.name == name and noun != "fleet"), "fleet")
 
 

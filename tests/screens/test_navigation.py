@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from hsmctl.screens import password_asker
 from hsmctl.screens.client_shell import ssh_command
-from hsmctl.screens.places.all_commands import commands_by_screen
+from hsmctl.screens.places.registry import commands_by_screen
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.hints import UI_NAMES, ui_hint
@@ -69,7 +69,7 @@ async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_
 
 async def test_a_filter_begins_anew_and_a_command_does_not_return_to_it():
     async with opened() as stage:
-        burst(stage, "/x\r/lab\r:stop\rv")
+        burst(stage, "/x\r/lab\r:stop\r:log\r:fleet\r:overview\r")
         await stage.sees("▸ overview", "CAPACITY")
         assert stage.app.screen_stack[0].table.counts == (1, 1)
 
