@@ -123,9 +123,9 @@ def _condition(alert: FindingAlert, estate: FleetState) -> AlertCondition:
 
 def _facts(condition: AlertCondition) -> Iterator[Fact]:
     alert = condition.alert
-    for place, (name, finding) in enumerate(condition.met):
-        yield "" if place else "now", f"{name}: {finding.says}"
+    for name, finding in condition.met:
+        yield "now", f"{name}: {finding.says}"
     yield "fires if", f"{alert.summary}, for {alert.after}"
-    for place, severity in enumerate(alert.severities):
-        yield "" if place else "query", alert.expression(severity)
+    for severity in alert.severities:
+        yield "query", alert.expression(severity)
     yield "runbook", "hsmctl help runbook"

@@ -109,9 +109,9 @@ class TeamScreen(PlaceScreen):
             if self._error:
                 yield "error", f"{self._error}; {self._error.hint}"
         yield from self._status.facts()
-        for place, each in enumerate(self._status.machines):
+        for each in self._status.machines:
             last = f", last {self._age(each.last_at)} ago by {each.last_user}" if each.last_at else ""
-            yield "" if place else "journal", f"{each.machine}: {counted(each.records, 'record')}{last}"
+            yield "journal", f"{each.machine}: {counted(each.records, 'record')}{last}"
 
     def _age(self, moment: datetime | None) -> str:
         return age(self.survey.hsmctl.clock.now(), moment)
