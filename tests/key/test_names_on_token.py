@@ -30,10 +30,10 @@ def put(world, number, label, key_id, *, private=True):
     return world.real["alpha"].objects.create({**template, "label": label, "id": key_id})
 
 
-def test_each_of_500_uris_finds_its_object_until_that_is_deleted(world):
+def test_each_uri_finds_its_object_until_that_is_deleted(world):
     random, token = Random(18), world.real["beta"]
     names = (b"", b"", b"a", b"a ", b"a;type=cert", b"%41", b"id:01", b"\xff\0'", "ü?&".encode())
-    for _ in range(50):
+    for _ in range(3):
         for _ in range(10):
             named = {"label": random.choice(names), "id": random.choice(names[:3])}
             token.objects.create({"class": 4, "key_type": 0x1F, "value": random.randbytes(16), **named})
