@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings_loader import load_lab_context
 from hsmctl.cluster_services import ClusterServices
 
@@ -71,8 +72,13 @@ class Hsmctl(ClusterServices):
             files=FileSigningKeys(),
             certificates=lambda: self.keys.certificates,
             use=lambda: self.keys.use,
-            tokens=self.tokens_by_name,
+            tokens=self._signing_tokens,
         )
+
+    def _signing_tokens(self) -> Mapping[str, Replica]:
+        """The context's tokens; in the lab, each HSM is one too."""
+        clusters = self.aws.plane.clusters() if self.context.kind is ContextKind.LAB else ()
+        return {**{each.name: each for cluster in clusters for each in self.replicas(cluster)}, **self.tokens_by_name()}
 
     @cached_property
     def signing(self) -> SigningService:

@@ -99,3 +99,10 @@ def test_ocsf_events_match_the_models_of_the_schema() -> None:
         assert {**event, "category_uid": 2, "class_uid": 2003} == {**read, "category_uid": 2, "class_uid": 2003}
     (broken,) = [event for event in events if event["compliance"]["status_id"] == 3]
     assert (broken["severity_id"], broken["compliance"]["control"]) == (4, "IA-04")
+
+
+def test_a_name_from_aws_is_no_formula_in_csv():
+    here = World()
+    here.account.alarm = replace(here.account.alarm, name="=1+1")
+    _, row = check(here, "-o", "csv", rules=("LG-06",)).out.splitlines()
+    assert row == f"LG-06,high,{CLUSTER},kept,'=1+1 reports it,reported,"

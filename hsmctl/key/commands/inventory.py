@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import csv
-import io
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -11,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.csv_text import csv_text
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import user_names
 from hsmctl.cli.output import Format
@@ -100,23 +99,16 @@ def _scope(found: KeyInventory) -> str:
 
 
 def _csv(found: KeyInventory) -> str:
-    """The rows as CSV (RFC 4180); cells that a spreadsheet would run as a formula are marked as text."""
-    out = io.StringIO()
-    writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(_CSV)
+    rows = []
     for shown in found.keys:
         print_ = shown.fingerprint.hex() if shown.fingerprint else ""
         cells = shown.label, shown.object_class, shown.algorithm, shown.key_id.hex(), " ".join(shown.attributes), print_
-        writer.writerow([_csv_text(cell) for cell in (*cells, shown.uri)])
-    return out.getvalue()
+        rows.append((*cells, shown.uri))
+    return csv_text([_CSV, *rows])
 
 
 def _bill(session: Session, listing: Listing) -> str:
     return session.hsmctl.keys.bill(listing.replica.name, listing.inventory.keys).decode()
-
-
-def _csv_text(cell: str) -> str:
-    return f"'{cell}" if cell[:1] in ("=", "+", "-", "@", "\t", "\r", "\n") else cell
 
 
 INVENTORY: View[KeyInventory] = View(

@@ -143,7 +143,7 @@ def _check_state(hsm: Hsm) -> tuple[NetFinding, ...]:
     found = make_finding(
         FindingCode.HSM_NOT_ACTIVE,
         Direction.BOTH,
-        f"HSM {hsm.hsm_id} is {hsm.state.upper()}{': ' + hsm.message if hsm.message else ''}.",
+        f"HSM {hsm.hsm_id} is {hsm.state.upper()}{': ' + hsm.message.removesuffix('.') if hsm.message else ''}.",
         evidence=(hsm.hsm_id,),
         fix="hsmctl hsm list",
     )

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import click
 
+from hsmctl.base.csv_text import csv_text
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Seconds, verb
@@ -20,7 +21,7 @@ from hsmctl.posture.rules.judge import EVERY_RULE
     "hsmctl -c prod posture check cluster-a2b3c4d5e6f --rule NW-01 --rule IA-04",
     "hsmctl -c prod posture check -o nagios",
     checks=True,
-    formats=(Format.OCSF,),
+    formats=(Format.CSV, Format.OCSF),
 )
 @click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
 @click.option(
@@ -49,7 +50,7 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
     """
     report = session.hsmctl.posture.check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)
-    view = replace(VIEW, exports={Format.OCSF: _ocsf})
+    view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: _ocsf})
     return session.show(view, shown, region=shown.region, code=shown.exit)
 
 
@@ -57,3 +58,12 @@ def _ocsf(shown: PostureShown) -> str:
     from hsmctl.posture.commands.ocsf import ocsf
 
     return ocsf(shown)
+
+
+def _csv(shown: PostureShown) -> str:
+    rows = (
+        (rule.rule, rule.severity, rule.scope, seen.outcome, seen.says, seen.grade or "", seen.waiver or seen.fix or "")
+        for rule in shown.rules
+        for seen in rule.observations
+    )
+    return csv_text([("rule", "severity", "scope", "outcome", "evidence", "grade", "fix or waiver"), *rows])

@@ -75,7 +75,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
     required=True,
     help="File: .html or .pdf.",
 )
-@click.option("--sign", "key", metavar="KEY", default="", help="RSA or EC key to sign with: PEM file or PKCS#11 URI.")
+@click.option("--sign", "key", metavar="KEY", help="RSA or EC key to sign with: PEM file or PKCS#11 URI.")
 @click.option(
     "-o",
     "--output",
@@ -88,7 +88,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
 )
 @passphrase_file_option
 @timeout_option
-def report(session: Session, clusters: tuple[str, ...], file: Path, key: str, deadline: float) -> int:
+def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | None, deadline: float) -> int:
     """Write a report for an auditor: the result of every rule with its evidence, the clusters, and what to do.
 
     The signature goes to FILE.sig, the key that verifies it to FILE.pem. Exit code as posture check.
@@ -103,7 +103,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str, de
         from hsmctl.posture.io.pdf import pdf
 
         data = pdf(data.decode())
-    signature = _signed(session, data, key) if key else None
+    signature = None if key is None else _signed(session, data, key)
     _write(file, data)
     shown = document(found)
     written = PostureReportWritten(
@@ -184,7 +184,7 @@ def _read(file: Path) -> bytes:
 
 
 def _written_lines(shown: PostureReportWritten, _: Page) -> Iterator[str]:
-    yield f"{Mark.REPORTED.glyph} {shown.file}: {shown.says}"
+    yield f"wrote {shown.file}: {shown.says}"
     if shown.signature:
         yield f"  signature {shown.signature}, key {shown.public_key}"
         yield f"  tell the recipient the fingerprint of the key in another way: SHA-256 {shown.key_sha256}"

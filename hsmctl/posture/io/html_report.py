@@ -35,7 +35,7 @@ def _header(report: PostureReport) -> Iterator[Child]:
 
 
 def _summary(report: PostureReport) -> Iterator[Child]:
-    """The verdict in a sentence, the rules by chapter, and what to do first."""
+    """The verdict in a sentence, the rules by chapter, and the most severe findings."""
     by_outcome = {each: [one for one in report.results if one.outcome is each] for each in PostureOutcome}
     broken = by_outcome[PostureOutcome.BROKEN]
     yield tag("h2", "Summary")
@@ -44,12 +44,12 @@ def _summary(report: PostureReport) -> Iterator[Child]:
     yield tag("p", " · ".join(signs))
     yield chapter_bars(outcome_counts([(each.rule.group.heading, each.outcome) for each in report.results]))
     if broken:
-        yield tag("h3", "What to do first")
+        yield tag("h3", "The most severe findings")
         rows = [
-            tag("tr", tag("td", each.severity), tag("td", f"{each.rule.rule_id} {each.rule.says}"), _step(each))
+            tag("tr", tag("td", each.severity), tag("td", each.rule.rule_id, class_="id"), *_finding(each))
             for each in broken[:_FIRST_STEPS]
         ]
-        head = tag("tr", tag("th", "Severity"), tag("th", "Requirement that is not met"), tag("th", "Next step"))
+        head = tag("tr", tag("th", "Severity"), tag("th", "Rule"), tag("th", "Finding"), tag("th", "Why it matters"))
         yield tag("table", head, *rows)
 
 
@@ -60,9 +60,9 @@ def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
     return f"{says}; {counted(unknown, 'requirement')} could not be checked." if unknown else f"{says}."
 
 
-def _step(result: PostureResult) -> Element:
-    steps = dict.fromkeys(each.fix for each in result.observations if each.fix and each.outcome is result.outcome)
-    return tag("td", *(tag("code", step) for step in list(steps)[:1]))
+def _finding(result: PostureResult) -> Iterator[Element]:
+    yield tag("td", result.observations[0].says)
+    yield tag("td", result.rule.why)
 
 
 def _estate(report: PostureReport) -> Iterator[Child]:
@@ -96,7 +96,7 @@ def _control(result: PostureResult, report: PostureReport) -> Element:
         tag("p", tag("span", word, class_="word"), f" · {result.scope}" if several else ""),
         tag("ul", *(tag("li", *_evidence(each, report)) for each in result.observations)),
         tag("p", f"Why it matters: {rule.why}.") if outcome in _OPEN else None,
-        tag("p", "Next step: ", *(tag("code", step) for step in steps)) if steps else None,
+        *(tag("p", "Next step: ", tag("code", step)) for step in steps),
         tag("p", f"Source: {rule.basis}", class_="muted"),
         class_=f"control {outcome} {result.severity}",
     )

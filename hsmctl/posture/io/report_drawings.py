@@ -25,7 +25,7 @@ _COLOURS = {
     PostureOutcome.KEPT: "#1b6e3c",
 }
 _BAR, _LABEL, _ROW, _WIDTH = 440, 250, 24, 760
-_BOX_WIDTH, _BOX_HEIGHT, _GAP, _COLUMNS = 170, 40, 8, 4
+_BOX_WIDTH, _BOX_HEIGHT, _GAP, _COLUMNS = 184, 40, 8, 4
 
 
 def chapter_bars(counts: Mapping[str, Mapping[PostureOutcome, int]]) -> Element:
@@ -33,7 +33,7 @@ def chapter_bars(counts: Mapping[str, Mapping[PostureOutcome, int]]) -> Element:
     most = max((sum(found.values()) for found in counts.values()), default=1)
     rows = [_bar(name, found, place, most) for place, (name, found) in enumerate(counts.items())]
     height = _ROW * len(rows) + 4
-    return tag("svg", *rows, viewBox=f"0 0 {_WIDTH} {height}", role="img", aria_label="rules by chapter")
+    return tag("svg", *rows, font_size=12, viewBox=f"0 0 {_WIDTH} {height}", role="img", aria_label="rules by chapter")
 
 
 def _bar(name: str, found: Mapping[PostureOutcome, int], place: int, most: int) -> Element:
@@ -61,7 +61,9 @@ def zones(cluster: Cluster) -> Element:
         top += 20
         parts += [_box(hsm, place, top) for place, hsm in enumerate(hsms)]
         top += (_BOX_HEIGHT + _GAP) * max(1, -(-len(hsms) // _COLUMNS))
-    return tag("svg", *parts, viewBox=f"0 0 {_WIDTH} {max(top, 20)}", role="img", aria_label="HSMs by zone")
+    return tag(
+        "svg", *parts, font_size=12, viewBox=f"0 0 {_WIDTH} {max(top, 20)}", role="img", aria_label="HSMs by zone"
+    )
 
 
 def _box(hsm: Hsm, place: int, top: int) -> Element:
