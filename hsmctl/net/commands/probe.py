@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.cli.session import Session
@@ -72,11 +73,15 @@ def probe(
     """
     question = ask.NetOptions(cluster=cluster, words=words, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh)
     clients = _clients(session, words, local=local)
-    estate, static, warnings = _from_file(session, question) if from_snapshot else _from_aws(session, question, clients)
+    if from_snapshot:
+        estate, static, warnings = _from_file(session, question)
+    else:
+        estate, static, warnings = _from_aws(session, question, clients, _PART_FOR_AWS * deadline)
     targets = probe_targets(estate, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
-    rows = _probe_all(session, clients, targets, static, (ProbeMethod(method), deadline))
+    left = max(min(deadline, 1.0), deadline - session.lived())
+    rows = _probe_all(session, clients, targets, static, (ProbeMethod(method), left))
     document = probe_document(rows)
     return session.show(PROBE, document, region=estate.region or None, warnings=warnings, code=document.exit)
 
@@ -98,6 +103,8 @@ def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[st
 
 
 _REGISTER = "add it to [[context.NAME.clients]] with its host"
+_PART_FOR_AWS = 2 / 3
+"""The part of the time limit after which the static analysis is given up, so that the probes still run."""
 
 
 def _from_file(
@@ -111,7 +118,7 @@ def _from_file(
 
 
 def _from_aws(
-    session: Session, question: ask.NetOptions, clients: Sequence[str]
+    session: Session, question: ask.NetOptions, clients: Sequence[str], seconds: float
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
     estate = ask.cluster_of(session, question)
@@ -119,8 +126,9 @@ def _from_aws(
     if not sources:
         return estate, {}, ()
     try:
-        ends, _ = ask.endpoints_of(session, estate, replace(question, words=tuple(sources), family="both"))
-        inquiry = load(ask.collect_snapshot(session, ends, question).document)
+        with stopped_after(seconds - session.lived()):
+            ends, _ = ask.endpoints_of(session, estate, replace(question, words=tuple(sources), family="both"))
+            inquiry = load(ask.collect_snapshot(session, ends, question).document)
     except HsmctlError as error:
         return estate, {}, (f"no static analysis: {error}",)
     asked = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
