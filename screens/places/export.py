@@ -6,8 +6,6 @@ apostrophe, because anybody can choose the label of a key (OWASP, CSV Injection)
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -17,11 +15,11 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.widgets.table import Table
 from textual.app import App
 
+from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.private_files import write_atomically
 
 FORMATS = ("csv", "json", "svg")
-_FORMULA = ("=", "+", "@", "\t", "\r")
 
 
 async def save_view(app: App[Any], table: Table[Any], name: str) -> Path:
@@ -75,11 +73,7 @@ def formatted(form: str, found: Sequence[Mapping[str, str]]) -> str:
     if form == "json":
         return json.dumps(found, ensure_ascii=False, indent=1) + "\n"
     names = list(dict.fromkeys(name for record in found for name in record))
-    text = io.StringIO()
-    writer = csv.DictWriter(text, names, lineterminator="\n")
-    writer.writeheader()
-    writer.writerows({name: _harmless(value) for name, value in record.items()} for record in found)
-    return text.getvalue()
+    return csv_text([names, *([record.get(name, "") for name in names] for record in found)])
 
 
 def write_new_file(path: Path, text: str) -> None:
@@ -100,7 +94,3 @@ def _cells(told: Any, name: str, text: Any, item: Any) -> list[tuple[str, str]]:
     if told is not None:
         return list(told(item).items())
     return [(name.lower(), text(item))] if name else []
-
-
-def _harmless(text: str) -> str:
-    return f"'{text}" if text.startswith(_FORMULA) else text
