@@ -77,7 +77,7 @@ class IntegrationScreen(PlaceScreen):
     """The integrations on the client hosts of the context."""
 
     reload_seconds = 900.0
-    commands: ClassVar[tuple[UiCommand, ...]] = _FORMS
+    commands: ClassVar[tuple[UiCommand, ...]] = (*PlaceScreen.commands, *_FORMS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, APPLY, COPY, REFRESH, LINE, HELP)
 
     def __init__(self, survey: ContextSession) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
-from hsmctl.screens.state.next_steps import KEYS_CHANGING, KEYS_DIFFER
+from hsmctl.screens.state.next_steps import KEYS_CHANGING, KEYS_DIFFER, NO_ANSWER
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.widgets.glyph import rank
@@ -146,10 +146,12 @@ def _unreadable(report: Report) -> Iterator[Problem]:
             failed.setdefault(_why(error), []).append((reading.replica.name, error))
     for why, members in failed.items():
         names = tuple(name for name, _ in members)
+        error = members[0][1]
+        fix = NO_ANSWER if "--timeout" in error.hint else ""
         are = "is" if len(members) == 1 else "are"
         text = f"{listed(names, 2)} {are} unreadable: {why}"
         brief = f"{len(members)} unreadable"
-        yield Problem(mark=Mark.UNREADABLE, brief=brief, noun="sync", text=text, error=members[0][1], hsms=names)
+        yield Problem(mark=Mark.UNREADABLE, brief=brief, noun="sync", text=text, error=error, fix=fix, hsms=names)
 
 
 def _why(error: HsmctlError) -> str:

@@ -230,12 +230,13 @@ class ContextSession:
         return await call(lambda: self.hsmctl.cluster.backups(cluster.cluster_id))
 
     async def keys(self, cluster: Cluster) -> Listing:
-        """List the keys of the cluster on one replica.
+        """List the keys of the cluster on one replica, if possible one without a problem.
 
         Raises:
             HsmctlError: no replica answered.
         """
-        replicas = self._replicas(cluster)
+        judged = self.estate.check(cluster).judgement
+        replicas = sorted(self._replicas(cluster), key=lambda each: bool(judged and each.name in judged.reasons))
         return await call(lambda: self.hsmctl.key.list(replicas, seconds=LISTING_SECONDS), seconds=KEYS_SECONDS)
 
     def _describe(self) -> tuple[str, str, tuple[Cluster, ...]]:

@@ -12,6 +12,7 @@ from hsmctl.screens.state.short_names import state_word
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.status.rules.cluster_findings import of_hsms
 from hsmctl.status.rules.finding import StatusTopic
 
 
@@ -42,6 +43,7 @@ def _of_keys(name: str, check: SyncCheck) -> Iterator[str]:
 def _of_status(cluster: Cluster, name: str, estate: FleetState) -> Iterator[str]:
     """Findings of `hsmctl status`, such as an unhealthy HSM in CloudWatch."""
     told = estate.statuses.get(cluster.cluster_id)
+    of_state = set(of_hsms(told.cluster)) if told else ()
     for each in told.problems if told else ():
-        if each.topic is StatusTopic.HSM and each.about == name:
+        if each.topic is StatusTopic.HSM and each.about == name and each not in of_state:
             yield each.brief

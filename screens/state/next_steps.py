@@ -7,6 +7,7 @@ from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 
 KEYS_DIFFER = "Do not delete any copy. Wait 15 min, then :check. Still different? Save :evidence for AWS Support."
+NO_ANSWER = ":probe tests the connection from the client hosts, :check tries again"
 KEYS_CHANGING = "wait a minute, then :check"
 _BY_TOPIC = {
     StatusTopic.STATE: ":cluster shows which HSM fails; if none does, open an AWS Support case",

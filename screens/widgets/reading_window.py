@@ -18,5 +18,6 @@ class ReadingWindow(ModalScreen[None]):
 
     def on_click(self, event: Click) -> None:
         """Close the window, unless its content was clicked."""
-        if self.is_active and not self.children[0].content_region.contains_point(event.screen_offset):
+        inside = self.query_one("Vertical, VerticalScroll").content_region
+        if self.is_active and not inside.contains_point(event.screen_offset):
             self.dismiss(None)

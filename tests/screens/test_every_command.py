@@ -177,6 +177,7 @@ async def test_every_command_of_a_place_does_what_it_says(noun: str, tmp_path: P
     context = replace(lab_context(), clients=(ClientEntry(name="app1", source="10.0.0.7"),))
     async with staged(_world().hsmctl(context, folder=tmp_path), (120, 40), every=0) as stage:
         place = await _arrive(stage, noun)
+        assert place.commands[: len(COMMON)] == COMMON
         assert {command.name for command in place.commands if command not in COMMON} == set(OWN[noun])
         for name, (argument, seen) in OWN[noun].items():
             await _run(stage, noun, name, argument, seen)

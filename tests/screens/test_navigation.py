@@ -59,7 +59,9 @@ async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
         burst(stage, "a")
         await stage.sees_line(":create", "type :arm first")
-        burst(stage, "l:arm\r:scale x y\rq")
+        await stage.pilot.click(offset=(12, stage.text.splitlines().index(stage.line("allow changes"))))
+        await stage.sees("ARMED")
+        burst(stage, "al:scale x y\rq")
         await stage.sees("▸ log", "unexpected argument y")
         await stage.settle()
         assert stage.app.return_code is None
