@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from importlib import resources
+from textwrap import shorten
 from xml.etree.ElementTree import Element
 
 from hsmctl import __version__
@@ -61,7 +62,7 @@ def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
 
 
 def _finding(result: PostureResult) -> Iterator[Element]:
-    yield tag("td", result.observations[0].says)
+    yield tag("td", shorten(result.observations[0].says, 100, placeholder=" …"))
     yield tag("td", result.rule.why)
 
 
