@@ -22,6 +22,7 @@ class Cost(NamedTuple):
     seconds: float
     cpu: float
     mib: float
+    """Peak memory. For a child process Linux reports at least that of the benchmark, about 25 MiB."""
 
     def __str__(self) -> str:
         return f"{self.seconds:6.2f} s, {self.cpu:6.2f} s of CPU, {self.mib:5,.0f} MiB"

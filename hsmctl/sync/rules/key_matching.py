@@ -21,7 +21,7 @@ def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identi
     """The keys that every inventory has exactly once and with the same values, and the identities of all others."""
     first: Mapping[Identity, Key] | None = None
     others: set[Identity] = set()
-    for inventory in _distinct(inventories):
+    for inventory in inventories:
         keys = {key.identity: key for key in inventory.keys if not key.session}
         first = keys if first is None else first
         if len(keys) < len(inventory.keys):
@@ -40,15 +40,6 @@ def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mappi
             if holdings := table.get(key.identity):
                 holdings[place] = (*(holdings[place] or ()), key)
     return table
-
-
-def _distinct(inventories: Sequence[Inventory]) -> Iterator[Inventory]:
-    """The inventories, without those that list the very objects of the first; equal keys are read into one object."""
-    yield from inventories[:1]
-    first = {id(key) for inventory in inventories[:1] for key in inventory.keys}
-    for inventory in inventories[1:]:
-        if len(inventory.keys) != len(first) or first.difference(map(id, inventory.keys)):
-            yield inventory
 
 
 def _token_keys(inventory: Inventory) -> Iterator[Key]:
