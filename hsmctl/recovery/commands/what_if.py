@@ -34,7 +34,11 @@ def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -
 @click.option("--zone", metavar="ZONE", help="Availability Zone that is lost. Default: each zone in turn.")
 @click.option("--hsm", metavar="HSM", help="HSM that is lost, by id or address.")
 @click.option(
-    "--region", metavar="NAME", callback=_select_region, help="The cluster's region; lost without --zone or --hsm."
+    "--region",
+    "lost_region",
+    metavar="NAME",
+    callback=_select_region,
+    help="The cluster's region; lost without --zone or --hsm.",
 )
 @click.option(
     "--via",
@@ -47,7 +51,7 @@ def what_if(
     cluster: str | None,
     zone: str | None,
     hsm: str | None,
-    region: str | None,
+    lost_region: str | None,
     via: str | None,
     deadline: float,
 ) -> int:
@@ -59,9 +63,9 @@ def what_if(
         raise UsageError("cluster what-if", "give either --zone or --hsm", f"--zone {zone}")
     session.check_account()
     chosen = session.hsmctl.recovery.cluster(cluster)
-    if region and region != chosen.region:
-        raise UsageError(f"--region {region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
-    if region and zone is None and hsm is None:
+    if lost_region and lost_region != chosen.region:
+        raise UsageError(f"--region {lost_region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
+    if lost_region and zone is None and hsm is None:
         found = _without_region(session, chosen, deadline - session.lived())
     else:
         found = _without(session, chosen, losses(chosen, zone, hsm), via, deadline - session.lived())
