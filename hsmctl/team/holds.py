@@ -23,7 +23,9 @@ class SharedHolds:
     def all(self) -> tuple[Hold, ...]:
         """All holds, sorted by cluster; as last read if the bucket fails."""
         documents = self.journal.documents()
-        shared = [parse_hold(text, name) for name, text in documents.items() if name.startswith(_HOLDS)]
+        shared = filter(
+            None, (_shared(documents, name[len(_HOLDS) :]) for name in documents if name.startswith(_HOLDS))
+        )
         found = {hold.cluster_id: hold for hold in (*self._not_joined(documents), *shared)}
         return tuple(found[name] for name in sorted(found))
 
@@ -38,11 +40,12 @@ class SharedHolds:
 
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
-        self.journal.store({_HOLDS + hold.cluster_id: hold_text(hold)})
+        self.journal.store({_HOLDS + hold.cluster_id: hold_text(hold), _release(hold): None})
 
     def release(self, cluster_id: str) -> None:
         """Remove the hold, if there is one."""
-        self.journal.store({_HOLDS + cluster_id: None})
+        if hold := _shared(self.journal.current_documents(), cluster_id):
+            self.journal.store({_release(hold): ""})
         self.local.release(cluster_id)
 
     def joining(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
@@ -61,7 +64,13 @@ class SharedHolds:
 
 def _shared(documents: Mapping[str, str], cluster_id: str) -> Hold | None:
     name = _HOLDS + cluster_id
-    return parse_hold(documents[name], name) if name in documents else None
+    hold = parse_hold(documents[name], name) if name in documents else None
+    return hold if hold and _release(hold) not in documents else None
+
+
+def _release(hold: Hold) -> str:
+    """The name of the document that ends this hold and no other: a release can arrive after a colleague's new hold."""
+    return f"released/{hold.cluster_id}/{hold.set_at.isoformat()}"
 
 
 def _receipt(hold: Hold) -> str:

@@ -158,3 +158,16 @@ def test_an_operation_is_not_resumed_in_another_region(machine):
     elsewhere, (begun,) = replace(second.operations, region=lambda: "us-west-2"), second.operations.all()
     with pytest.raises(Conflict, match="not in us-west-2"):
         next(elsewhere.resume(begun.operation_id, second.playbook("cluster"), confirmed=True))
+
+
+def test_a_release_that_is_sent_late_leaves_a_newer_hold(team, machine, run):
+    run("a", "sync", "hold", "set", CLUSTER, "--reason", "first")
+    team.bucket.down = True
+    run("a", "team", "offline", "--reason", "outage")
+    assert run("a", "sync", "hold", "release", CLUSTER, "--reason", "over").code == 0
+    team.bucket.recover()
+    team.clock.sleep(60)
+    holds = machine("b").ports.holds
+    holds.put(replace(holds.of(CLUSTER), reason="second", set_at=team.clock.now()))
+    run("a", "team", "online")
+    assert machine("b").ports.holds.of(CLUSTER).reason == "second"
