@@ -48,6 +48,7 @@ class EmulatedKms:
 
     def _here(self, call: Call, asked: Members) -> Members | None:
         with self._one_at_a_time:
+            self._state.read_changes()
             try:
                 kms_stores.finish_connecting(self._state)
                 kms_keys.end_waiting_periods(self._state)

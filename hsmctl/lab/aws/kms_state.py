@@ -79,6 +79,12 @@ class KmsState:
         self.keys: list[Entry] = json.loads(self._written[paths[1]])
         self.sessions: dict[str, KmsUserSession] = {}
 
+    def read_changes(self) -> None:
+        """Read a file again that was edited while the lab runs, for example to try a key store in another state."""
+        for path, entries in zip(self._written, (self.stores, self.keys), strict=True):
+            if path.exists() and (text := path.read_text()) != self._written[path]:
+                entries[:], self._written[path] = json.loads(text), text
+
     def save(self) -> None:
         """Write the files whose content changed."""
         for path, entries in zip(self._written, (self.stores, self.keys), strict=True):
