@@ -33,8 +33,8 @@ from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
 _PANEL = 56
 """Least width of a panel."""
-_LEAST = 3
-"""Number of rows that each panel shows even if the pane must scroll."""
+_LEAST, _MOST = 3, 8
+"""Number of rows that each panel shows even if the pane must scroll, and at most."""
 
 
 class PanelRow(NamedTuple):
@@ -66,8 +66,8 @@ class Overview:
         }  # fmt: skip
         panels = [(title, self._rows(source)) for title, source in sources.items()]
         bands = [panels[start : start + across] for start in range(0, len(panels), across)]
-        lines = self._zones(Size(room.width, max(_LEAST, room.height // 4)))
-        wanted = [max(len(rows) for _, rows in band) for band in bands]
+        lines = self._zones(Size(room.width, max(_MOST, room.height // 4)))
+        wanted = [min(_MOST, max(len(rows) for _, rows in band)) for band in bands]
         heights = share_room([_LEAST] * len(bands), wanted, room.height - len(lines) - 2 * len(bands))
         for band, height in zip(bands, heights, strict=True):
             lines += [(), *in_columns([self._panel(*panel, Size(width, height)) for panel in band], width)]
