@@ -24,8 +24,15 @@ from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTop
 
 
 def worst_first(clusters: Iterable[Cluster], estate: FleetState) -> list[Cluster]:
-    """Sort clusters by their worst problem."""
-    return sorted(clusters, key=lambda cluster: (rank(cluster_mark(cluster, estate)), cluster_name(cluster)))
+    """Sort clusters by their worst problem, then by the number of problems."""
+    return sorted(
+        clusters,
+        key=lambda cluster: (
+            rank(cluster_mark(cluster, estate)),
+            -len(problems_of(cluster, estate)),
+            cluster_name(cluster),
+        ),
+    )
 
 
 def cluster_columns(several: SessionGroup) -> tuple[TableColumn[Cluster], ...]:

@@ -61,12 +61,13 @@ async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_
         await stage.sees_line(":create", "type :arm first")
         await stage.pilot.click(offset=(12, stage.text.splitlines().index(stage.line("allow changes"))))
         await stage.sees("ARMED")
-        burst(stage, "al:scale x y\rq")
+        burst(stage, "al:add 2\r")
+        await stage.sees("add 2 HSMs")
+        await stage.press("escape")
+        burst(stage, ":scale x y\rq")
         await stage.sees("▸ log", "unexpected argument y")
         await stage.settle()
         assert stage.app.return_code is None
-        await stage.enter("add 2")
-        await stage.sees("add 2 HSMs")
 
 
 async def test_a_filter_begins_anew_and_a_command_does_not_return_to_it():
