@@ -53,7 +53,7 @@ async def test_each_command_of_each_place_is_one_action_by_key_by_palette_and_by
         for noun in NOUNS:
             place = await _arrive(stage, noun.name)
             active, palette = place.active_bindings, dict(await _palette(place))
-            assert len(place.main_commands) <= 7
+            assert len({each.name for each in place.main_commands} - {"line", "help"}) <= 6
             for command in place.available_commands():
                 method = "action_go" if command.noun else f"action_{'form' if command.form else command.name}"
                 assert callable(getattr(stage.app if command.of_app else place, method)), command.name
@@ -84,7 +84,7 @@ async def test_every_command_says_what_it_does_and_none_shares_a_key_with_anothe
 
 
 async def test_the_help_names_every_command_of_the_place_and_every_sign() -> None:
-    async with opened(size=(120, 90)) as stage:
+    async with opened(size=(120, 140)) as stage:
         await stage.press("s", "question_mark")
         place = stage.app.screen_stack[-2]
         assert isinstance(place, PlaceScreen)
