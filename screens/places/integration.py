@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from hsmctl.screens.places.place import Description, PlaceScreen
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command import UiCommand, bindings
 from hsmctl.screens.state.command_list import COPY, DESCRIBE, HELP, LINE, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.widgets.column import TableColumn
@@ -78,6 +78,7 @@ class IntegrationScreen(PlaceScreen):
 
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*PlaceScreen.commands, *_FORMS)
+    BINDINGS = bindings(_FORMS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, APPLY, COPY, REFRESH, LINE, HELP)
 
     def __init__(self, survey: ContextSession) -> None:

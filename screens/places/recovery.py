@@ -10,7 +10,7 @@ from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
 from hsmctl.screens.places.place import Description
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, REFRESH
+from hsmctl.screens.state.command_list import DESCRIBE, FILTER, HELP, LINE, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines
@@ -88,7 +88,7 @@ class RecoveryScreen(ClusterPlaceScreen):
 
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterPlaceScreen.commands, *FORMS)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, COPY, REFRESH, *FORMS[:2], FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, REFRESH, *FORMS[:2], FILTER, LINE, HELP)
 
     def __init__(self, survey: ContextSession, cluster: Cluster) -> None:
         self._found: dict[str, list[RecoveryRow]] = {}

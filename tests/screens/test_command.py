@@ -53,7 +53,7 @@ async def test_each_command_of_each_place_is_one_action_by_key_by_palette_and_by
         for noun in NOUNS:
             place = await _arrive(stage, noun.name)
             active, palette = place.active_bindings, dict(await _palette(place))
-            assert len({each.name for each in place.main_commands} - {"line", "help"}) <= 6
+            assert len(place.main_commands) <= 7
             for command in place.available_commands():
                 method = "action_go" if command.noun else f"action_{'form' if command.form else command.name}"
                 assert callable(getattr(stage.app if command.of_app else place, method)), command.name
