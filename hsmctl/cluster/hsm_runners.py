@@ -77,8 +77,10 @@ class HsmRunners:
 
         def look() -> Cluster:
             cluster = self.cluster(found["cluster_id"])
-            check_created(cluster, _awaited(cluster, zone, hsm_id))
-            if len(existing_hsms(cluster, zone)) >= wanted:
+            listed = len(existing_hsms(cluster, zone)) >= wanted
+            # While the new HSM is not listed yet, one that has failed is an earlier one.
+            check_created(cluster, _awaited(cluster, zone, hsm_id) if listed else {hsm_id})
+            if listed:
                 missing_since.clear()
             else:
                 missing_since.append(self.clock.monotonic())

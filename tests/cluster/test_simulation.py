@@ -22,6 +22,7 @@ def test_no_short_history_breaks_a_promise(first: int) -> None:
     ("kind", "events"),
     [
         (Changes, [("arrives late", 18), ("add", 0), ("clock set", 19), ("resume", 0)]),
+        (Changes, [("zone full", 3), ("scale", 5), ("scale", 6), ("scale", 3)]),
         (Changes, [("laptop closed", 12), ("key created", 4), ("remove", 1)]),
         (Checks, [("sync check", 0), ("disk", 0), ("new password", 0), ("sync check", 0), ("sync check", 0)]),
         (Checks, [("new password", 0), ("sync check", 0), ("damage", 0), ("sync check", 0)]),
