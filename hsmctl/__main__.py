@@ -52,7 +52,7 @@ def main() -> None:
 def interrupt(_: int, frame: FrameType | None) -> None:
     """Handle Ctrl-C, but never in the middle of an import.
 
-    The import system prints and drops exceptions raised in some of its callbacks, and would keep its lock for ever.
+    The import system prints and drops exceptions raised in some of its callbacks, and would keep its lock forever.
     """
     if frame is None or not frame.f_code.co_filename.startswith("<frozen importlib"):
         raise KeyboardInterrupt

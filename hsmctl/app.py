@@ -61,7 +61,7 @@ class Hsmctl(ClusterServices):
         from hsmctl.host.change_preconditions import ChangePreconditions
 
         return ChangePreconditions(
-            console=self.console, cluster=self.cluster.show, key_stores=lambda: self.interlocks.key_stores
+            console=self.console, cluster=self.cluster.show, key_stores=lambda: self.safety_checks.key_stores
         )
 
     def _signing_keys(self) -> SigningKeys:

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from hsmctl.cluster.clusters import ClusterService
     from hsmctl.cluster.hsm_plans import HsmPlans
     from hsmctl.cluster.initialization import InitializationService
+    from hsmctl.cluster.initialization_ports import Authority, HardwareIdentity
     from hsmctl.cluster.io.ca_choice import NamedAuthorities
-    from hsmctl.cluster.ports import Authority, HardwareIdentity
     from hsmctl.key.list_and_generate import KeyService
     from hsmctl.key.services import KeyServices
     from hsmctl.sync.canary import CanaryService
@@ -59,17 +59,17 @@ class ClusterServices(ReadingServices):
         from hsmctl.change.operations import Playbook
         from hsmctl.cluster.hsm_runners import HsmRunners
 
-        lifecycle, interlocks = self.cluster.lifecycle, self.interlocks
+        lifecycle, safety_checks = self.cluster.lifecycle, self.safety_checks
         hsms = HsmRunners(
             clock=self.clock,
             plane=lifecycle.plane,
             cluster=lifecycle.cluster,
-            counts=interlocks.counts,
+            counts=safety_checks.counts,
             every=lifecycle.every,
             late=lifecycle.late,
         )
         runners = (lifecycle.runners(), hsms.runners(), self.ceremony.runners(), self.activation.runners())
-        return Playbook({action: run for each in runners for action, run in each.items()}, interlocks.readers())
+        return Playbook({action: run for each in runners for action, run in each.items()}, safety_checks.readers())
 
     @cached_property
     def changes(self) -> ClusterPlans:
@@ -77,7 +77,7 @@ class ClusterServices(ReadingServices):
         from hsmctl.cluster.cluster_plans import ClusterPlans
 
         return ClusterPlans(
-            plane=self.aws.plane, drafts=self.drafts(), interlocks=self.interlocks, grounds=self.ports.grounds
+            plane=self.aws.plane, drafts=self.drafts(), safety_checks=self.safety_checks, placement=self.ports.placement
         )
 
     @cached_property
@@ -85,7 +85,7 @@ class ClusterServices(ReadingServices):
         """Adding, removing and replacing HSMs."""
         from hsmctl.cluster.hsm_plans import HsmPlans
 
-        return HsmPlans(drafts=self.drafts(), interlocks=self.interlocks, price=self.context.price_per_hour)
+        return HsmPlans(drafts=self.drafts(), safety_checks=self.safety_checks, price=self.context.price_per_hour)
 
     @cached_property
     def backup(self) -> BackupService:
@@ -123,7 +123,7 @@ class ClusterServices(ReadingServices):
             journal=self.journal,
             cluster=self.cluster.show,
             ceremonies=self.ports.ceremonies,
-            papers=self.ports.papers,
+            certificate_checker=self.ports.certificate_checker,
             authorities=self._authorities(),
             hardware=self._hardware,
             guard=self.check_may_write,

@@ -13,7 +13,7 @@ from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.aws.ports import Identity
+    from hsmctl.aws.ports import CallerIdentity
     from hsmctl.aws.session import Aws
     from hsmctl.base.ports import Clock
     from hsmctl.base.settings_entries import TokenEntry
@@ -75,7 +75,7 @@ class Connection:
         return self.ports.aws
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> CallerIdentity:
         """The caller, checked against the account that the context pins."""
         return self.aws.identity(self.context.account_id)
 

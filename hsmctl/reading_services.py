@@ -50,16 +50,16 @@ class ReadingServices(Connection):
         from hsmctl.status.client_reach import reach
         from hsmctl.status.status import StatusService
 
-        operations, interlocks = self.operations, self.interlocks
+        operations, safety_checks = self.operations, self.safety_checks
         return StatusService(
-            clock=interlocks.clock,
-            plane=interlocks.plane,
+            clock=safety_checks.clock,
+            plane=safety_checks.plane,
             identity=operations.identity,
             wanted=self.context.clusters,
-            metrics=interlocks.metrics,
-            key_stores=interlocks.key_stores,
-            holds=interlocks.holds,
-            papers=self.ports.papers,
+            metrics=safety_checks.metrics,
+            key_stores=safety_checks.key_stores,
+            holds=safety_checks.holds,
+            certificate_checker=self.ports.certificate_checker,
             customer_ca=self._customer_ca,
             history=self.history,
             operations=operations.all,
@@ -121,7 +121,7 @@ class ReadingServices(Connection):
         return [RegionSource(name, plane.region, partial(_existing, plane, ids)) for plane in planes]
 
     @cached_property
-    def interlocks(self) -> SafetyCheckService:
+    def safety_checks(self) -> SafetyCheckService:
         """The safety checks before an HSM or a cluster is removed."""
         from hsmctl.cluster.safety_checks import SafetyCheckService
 
@@ -190,7 +190,7 @@ class ReadingServices(Connection):
         return EvidenceService(
             clock=self.clock,
             console=self.console,
-            metrics=lambda: self.interlocks.metrics,
+            metrics=lambda: self.safety_checks.metrics,
             audit=lambda: self.timeline.audit,
             login=self.checking_login,
             history=lambda: self.history,

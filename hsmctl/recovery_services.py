@@ -98,7 +98,7 @@ class RecoveryServices:
             clock=app.clock,
             plane=app.aws.plane,
             backups=ports.backups,
-            interlocks=app.interlocks,
+            safety_checks=app.safety_checks,
             every=app.look_seconds,
         )
         return DrillRunners(
@@ -138,7 +138,7 @@ class RecoveryServices:
         app = self.app
         return WhatIfService(
             clock=app.clock,
-            interlocks=app.interlocks,
+            safety_checks=app.safety_checks,
             net=app.net,
             clients=app.ports.clients,
             entries=app.context.clients,

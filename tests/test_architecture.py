@@ -54,6 +54,6 @@ def test_no_file_is_too_long() -> None:
         str(path.relative_to(ROOT)): lines
         for folder in ("hsmctl", "screens")
         for path in (ROOT / folder).rglob("*.py")
-        if (lines := len(path.read_text().splitlines())) > 500
+        if (lines := len(path.read_text().splitlines())) > 300
     }
     assert long == {}

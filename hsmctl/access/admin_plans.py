@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import Identity
+from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.ports import Clock
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, ChangePreconditions
@@ -22,7 +22,7 @@ class AdminPlans:
     noun: ClassVar[str]
     """The command noun whose playbook runs the plans."""
     clock: Clock
-    identity: Identity
+    identity: CallerIdentity
     console: ConsoleService
     readiness: ChangePreconditions
 

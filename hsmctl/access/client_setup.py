@@ -16,7 +16,7 @@ from hsmctl.access.client_setup_steps import (
     set_certificate,
 )
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import Identity
+from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.errors import Conflict, Denied, Partial
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.fanout import each
@@ -35,7 +35,7 @@ class ClientService:
     """The client hosts of the context."""
 
     clock: Clock
-    identity: Identity
+    identity: CallerIdentity
     clients: Clients
     cas: ClusterCas
 

@@ -20,7 +20,7 @@ class Caller:
     arn: str
 
 
-class Identity(Protocol):
+class CallerIdentity(Protocol):
     """Finds out which AWS caller the credentials belong to."""
 
     def caller(self) -> Caller:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import Caller, Identity
+from hsmctl.aws.ports import Caller, CallerIdentity
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import numbered
@@ -32,7 +32,7 @@ class Operations:
     clock: Clock
     journal: Journal
     locks: Locks
-    identity: Identity
+    identity: CallerIdentity
     cluster: Callable[[str], Cluster]
     """Reads the current state of a cluster."""
     new_id: Callable[[], str]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import ControlPlane, Identity
+from hsmctl.aws.ports import CallerIdentity, ControlPlane
 from hsmctl.base.ports import Clock
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 
@@ -16,7 +16,7 @@ class PlanBuilder:
 
     clock: Clock
     plane: ControlPlane
-    identity: Identity
+    identity: CallerIdentity
     noun: str = "cluster"
     """The command noun whose playbook runs the plans."""
 

@@ -41,12 +41,12 @@ class ChangeOptions:
 
 
 def changes(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options of a change to a command, which gets them as `wish`."""
+    """Add the options of a change to a command, which gets them as `options`."""
 
     @functools.wraps(function)
     def call(*values: object, dry_run: bool, confirm: str | None, break_glass: str, **named: object) -> int:
-        wish = ChangeOptions(dry_run=dry_run, confirm=confirm, break_glass=break_glass)
-        return function(*values, wish=wish, **named)
+        options = ChangeOptions(dry_run=dry_run, confirm=confirm, break_glass=break_glass)
+        return function(*values, options=options, **named)
 
     for option in (
         click.option(
@@ -61,7 +61,7 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
 
 def run_change(
     session: Session,
-    wish: ChangeOptions,
+    options: ChangeOptions,
     make: Callable[[], Plan],
     finish: Callable[[Plan, Iterator[Event]], int] | None = None,
 ) -> int:
@@ -74,13 +74,13 @@ def run_change(
         Conflict: a precondition of the plan is not met.
         UsageError: it was not confirmed.
     """
-    begin(session, wish)
+    begin(session, options)
     facade, plan = session.hsmctl, make()
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
     plan = facade.operations.hindered(facade.warned(plan))
-    if wish.dry_run:
+    if options.dry_run:
         return session.show(
             PLAN, plan_document(plan), region=plan.region, code=ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         )
@@ -90,7 +90,7 @@ def run_change(
 
     check_preconditions(plan)
     if plan.destructive:
-        confirm(clipped(plan.title), plan.confirmation, wish.confirm)
+        confirm(clipped(plan.title), plan.confirmation, options.confirm)
     events = facade.operations.apply(plan, facade.playbook(plan.noun))
     if finish is not None:
         return finish(plan, events)
@@ -98,11 +98,11 @@ def run_change(
     return session.show(CHANGE, change_document(finished, plan), region=plan.region)
 
 
-def begin(session: Session, wish: ChangeOptions) -> None:
+def begin(session: Session, options: ChangeOptions) -> None:
     """Refuse a change that the context or the account does not allow, before anything is read."""
     facade = session.hsmctl
-    facade.break_glass = wish.break_glass
-    if not wish.dry_run:
+    facade.break_glass = options.break_glass
+    if not options.dry_run:
         facade.check_may_write()
     session.check_account()
 

@@ -19,7 +19,7 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.plan_builder import PlanBuilder
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
-from hsmctl.cluster.ports import Activation, PasswordStorage
+from hsmctl.cluster.initialization_ports import Activation, PasswordStorage
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 
 FIRST_ADMIN = "admin"

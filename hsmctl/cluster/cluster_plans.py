@@ -43,8 +43,8 @@ class ClusterPlans:
 
     plane: ControlPlane
     drafts: PlanBuilder
-    interlocks: SafetyCheckService
-    grounds: ClusterPlacement
+    safety_checks: SafetyCheckService
+    placement: ClusterPlacement
 
     def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
         """Create a cluster without HSMs, new or from a backup.
@@ -58,12 +58,12 @@ class ClusterPlans:
         check_options(wanted.hsm_type, wanted.mode, wanted.subnets, wanted.retention_days)
         if backup is not None:
             _check_fits(backup, wanted)
-        subnets = self.grounds.subnets(wanted.subnets)
+        subnets = self.placement.subnets(wanted.subnets)
         preconditions = (
             *subnet_checks(wanted.subnets, subnets, wanted.network_type),
             zones_check(subnets).waived_by(waivers.get(SafetyCheck.ZONES, "")),
             quota_check(
-                sum(each.state is not ClusterState.DELETED for each in self.plane.clusters()), self.grounds.quota()
+                sum(each.state is not ClusterState.DELETED for each in self.plane.clusters()), self.placement.quota()
             ),
         )
         what = f"restore {wanted.backup} to a new cluster" if wanted.backup else "create a cluster"
@@ -90,7 +90,7 @@ class ClusterPlans:
         asked = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
         if has_keys(cluster):
             asked.append(SafetyCheck.RESTORABLE)
-        before = self.interlocks.before_all(cluster, *asked, waivers=waivers)
+        before = self.safety_checks.before_all(cluster, *asked, waivers=waivers)
         delete = Step(
             action=Action.DELETE_CLUSTER,
             says=f"delete {name}",
@@ -145,7 +145,7 @@ class ClusterPlans:
             )
             raise Conflict(f"{name} cannot be rolled back to {hsm_type}", until, "restore a backup into a new cluster")
         asked = (SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)
-        before = self.interlocks.before_all(cluster, *asked, waivers=waivers)
+        before = self.safety_checks.before_all(cluster, *asked, waivers=waivers)
         size = Precondition(
             what=f"the cluster has at most {MIGRATION_LIMIT} HSMs",
             problem=f"the cluster has more than {MIGRATION_LIMIT} HSMs",

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, HsmState
-from hsmctl.aws.ports import ControlPlane, Identity
+from hsmctl.aws.ports import CallerIdentity, ControlPlane
 from hsmctl.base.errors import Conflict
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.ports import Clock
@@ -25,7 +25,7 @@ class ClusterService:
 
     clock: Clock
     plane: ControlPlane
-    identity: Identity
+    identity: CallerIdentity
     operations: Operations
     lifecycle: ClusterRunners
     playbook: Callable[[], Playbook]

@@ -37,7 +37,7 @@ class HsmPlans:
     """Plans changes of the HSMs of a cluster; the clusters' playbook runs them."""
 
     drafts: PlanBuilder
-    interlocks: SafetyCheckService
+    safety_checks: SafetyCheckService
     price: Decimal | None = None
     """USD per HSM and hour."""
 
@@ -73,7 +73,7 @@ class HsmPlans:
         Raises:
             Conflict: the cluster's state does not allow it, or the cluster already has these counts.
         """
-        between = scale_change(cluster, wanted, self.interlocks.last_counts(cluster) if has_keys(cluster) else {})
+        between = scale_change(cluster, wanted, self.safety_checks.last_counts(cluster) if has_keys(cluster) else {})
         if not between.add and not between.remove:
             where = " ".join(f"{zone[-1:]}:{count}" for zone, count in sorted(wanted.items()))
             raise Conflict(
@@ -149,7 +149,7 @@ class HsmPlans:
         if not hsms:
             return ()
         leaving = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
-        before = self.interlocks.before_removal(cluster, leaving, waivers)
+        before = self.safety_checks.before_removal(cluster, leaving, waivers)
         to_nothing = not sum(keep.values()) and has_keys(cluster)
         steps = remove_steps(cluster, hsms, before, joining, to_nothing=to_nothing)
         return (*steps, wait_backup_step(cluster)) if to_nothing else steps
@@ -157,12 +157,12 @@ class HsmPlans:
     def _healthy(
         self, cluster: Cluster, waivers: Waivers, leaving: frozenset[str] = frozenset()
     ) -> tuple[Precondition, ...]:
-        return self.interlocks.before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
+        return self.safety_checks.before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
 
     def _plan(
         self, title: str, cluster: Cluster, steps: tuple[Step, ...], *, joining: int = 0, leaving: Sequence[Hsm] = ()
     ) -> Plan:
-        about = self.interlocks.before_all(cluster, SafetyCheck.HOLD, waivers={}) if leaving else ()
+        about = self.safety_checks.before_all(cluster, SafetyCheck.HOLD, waivers={}) if leaving else ()
         total = len(existing_hsms(cluster)) + joining
         warnings = []
         if joining and total > DOCUMENTED_MOST:

@@ -16,9 +16,10 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.plan_builder import PlanBuilder
 from hsmctl.change.ports import Journal
 from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Effect, Plan, Step
-from hsmctl.cluster.ports import Authorities, CertificateChecker, HardwareIdentity, InitializationStore
-from hsmctl.cluster.rules.cluster_steps import DESCRIBES, wait_cluster_step
+from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.cluster.initialization_ports import Authorities, HardwareIdentity, InitializationStore
+from hsmctl.cluster.ports import CertificateChecker
+from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.cluster.rules.hsm_steps import add_steps, check_created
 from hsmctl.cluster.rules.initialization import (
     Initialization,
@@ -27,6 +28,7 @@ from hsmctl.cluster.rules.initialization import (
     check_unchanged,
     initialization_status,
 )
+from hsmctl.cluster.rules.initialization_steps import fetch_step, sign_step, submit_step, verify_step
 from hsmctl.cluster.rules.scale import emptiest_zones
 
 CSR, SIGNED, ANCHOR = "csr.pem", "signed.pem", "anchor.pem"
@@ -50,7 +52,7 @@ class InitializationService:
     cluster: Callable[[str], Cluster]
     """Reads the current state of a cluster."""
     ceremonies: InitializationStore
-    papers: CertificateChecker
+    certificate_checker: CertificateChecker
     authorities: Authorities
     hardware: Callable[[Mapping[str, str]], HardwareIdentity | None]
     """Makes the verifier for the files `aws_root` and `manufacturer_root`; the default are the context's."""
@@ -119,13 +121,13 @@ class InitializationService:
         csr = cluster.certificates.csr or ""
         authority = self.authorities.open(named)
         signed, anchor = authority.sign(csr), authority.certificate()
-        said = self.papers.check_signed(csr, signed, anchor, self.clock.now())
+        said = self.certificate_checker.check_signed(csr, signed, anchor, self.clock.now())
         self.ceremonies.keep(name, {SIGNED: signed, ANCHOR: anchor})
         told = replace(
             ceremony,
             signed_csr_sha256=now,
-            signed_sha256=self.papers.fingerprint(signed),
-            anchor_sha256=self.papers.fingerprint(anchor),
+            signed_sha256=self.certificate_checker.fingerprint(signed),
+            anchor_sha256=self.certificate_checker.fingerprint(anchor),
             signed_by=self.authorities.words(named),
         )
         return self._remember(told, f"CSR signed by {told.signed_by}", statements=said, csr_sha256=now)
@@ -137,7 +139,7 @@ class InitializationService:
             Conflict: a step is missing, or the CSR has changed.
         """
         self._check_may_submit(cluster)
-        steps = _submitting(), wait_cluster_step("initialized")
+        steps = submit_step(), wait_cluster_step("initialized")
         warnings = self._expiry_warnings(self._document(cluster.cluster_id, ANCHOR))
         return self.drafts.plan(f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
 
@@ -157,10 +159,10 @@ class InitializationService:
                 where.next,
             )
         first = () if cluster.hsms else add_steps(cluster, emptiest_zones(cluster, 1))
-        steps = (*first, _fetching(), _verifying(identity), _signing(named, self.authorities.words(named)))
+        steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.authorities.words(named)))
         warnings = ("the hardware is not verified: the cluster stays marked UNVERIFIED",) if "skip" in identity else ()
         warnings = (*warnings, *self._expiry_warnings(self.authorities.known_certificate(named)))
-        steps = (*steps, _submitting(), wait_cluster_step("initialized"))
+        steps = (*steps, submit_step(), wait_cluster_step("initialized"))
         return self.drafts.plan(f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
 
     def runners(self) -> Mapping[Action, Runner]:
@@ -227,7 +229,7 @@ class InitializationService:
             return None
         shown, ours = cluster.certificates.cluster, self.ceremonies.load(cluster.cluster_id).signed_sha256
         # AWS may not show the certificate yet while the initialization is in progress.
-        if shown and self.papers.fingerprint(shown) != ours:
+        if shown and self.certificate_checker.fingerprint(shown) != ours:
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}",
                 "it was initialized with another certificate than the one signed here",
@@ -239,13 +241,13 @@ class InitializationService:
         name = cluster.cluster_id
         check_may_submit(cluster, self.ceremonies.load(name), self._csr_sha256(cluster))
         documents = (self._document(name, SIGNED), self._document(name, ANCHOR))
-        self.papers.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
+        self.certificate_checker.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
 
     def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
         """Warn of a trust anchor that ends within years: it stays with the cluster for its whole life."""
         if anchor is None:
             return ()
-        end = self.papers.describe(anchor).expires
+        end = self.certificate_checker.describe(anchor).expires
         if end - self.clock.now() > SHORT_ANCHOR:
             return ()
         days = (end - self.clock.now()).days
@@ -263,7 +265,7 @@ class InitializationService:
 
     def _csr_sha256(self, cluster: Cluster) -> str:
         csr = cluster.certificates.csr
-        return self.papers.fingerprint(csr) if csr else ""
+        return self.certificate_checker.fingerprint(csr) if csr else ""
 
     def _remember(self, ceremony: Initialization, what: str, **about: str | tuple[str, ...]) -> Initialization:
         """Write the journal and the transcript, then store the progress."""
@@ -280,28 +282,3 @@ class InitializationService:
             lines += [f"  {name}: {value}"] if isinstance(value, str) else [f"  {each}" for each in value]
         for line in lines:
             self.ceremonies.note(cluster_id, line)
-
-
-def _fetching() -> Step:
-    return Step(
-        action=Action.WAIT_CSR, says="fetch the CSR and the certificates", effect=Effect.WAIT, permissions=DESCRIBES
-    )
-
-
-def _verifying(identity: Mapping[str, str]) -> Step:
-    says = "skip the hardware check (UNVERIFIED)" if "skip" in identity else "verify both hardware certificate chains"
-    return Step(action=Action.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity)
-
-
-def _signing(named: Mapping[str, str], words: str) -> Step:
-    return Step(action=Action.SIGN_CSR, says=f"sign the HSM's CSR: {words}", effect=Effect.WAIT, inputs=named)
-
-
-def _submitting() -> Step:
-    return Step(
-        action=Action.INITIALIZE,
-        says="send the signed certificate and the trust anchor to AWS",
-        effect=Effect.DESTROY,
-        states=frozenset({ClusterState.UNINITIALIZED}),
-        permissions=("cloudhsm:InitializeCluster",),
-    )

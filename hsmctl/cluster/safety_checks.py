@@ -19,7 +19,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.ports import CustomerCa
-from hsmctl.cluster.rules import safety_checks
+from hsmctl.cluster.rules import key_count_checks, safety_checks
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
 
 T = TypeVar("T")
@@ -73,7 +73,7 @@ class SafetyCheckService:
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs have held the same number of token keys for some time."""
         active = [hsm.hsm_id for hsm in cluster.active_hsms]
-        return safety_checks.equal_counts(active, self._samples(cluster), self.span)
+        return key_count_checks.equal_counts(active, self._samples(cluster), self.span)
 
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:
         """The last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
@@ -103,10 +103,10 @@ class SafetyCheckService:
                 cluster.cluster_id, _outcome(lambda: self.holds.of(cluster.cluster_id))
             ),
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(cluster, leaving, _outcome(self.key_stores.all)),
-            SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(
+            SafetyCheck.COUNTS: lambda: key_count_checks.equal_counts(
                 [hsm.hsm_id for hsm in cluster.active_hsms], samples, self.span
             ),
-            SafetyCheck.RICHEST: lambda: safety_checks.not_richest(cluster, leaving, samples),
+            SafetyCheck.RICHEST: lambda: key_count_checks.not_richest(cluster, leaving, samples),
             SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, leaving),
             SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, leaving),
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import Identity
+from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.ports import Clock
@@ -37,7 +37,7 @@ class KeyRepair:
     """Plans and runs repairs of keys on clusters."""
 
     clock: Clock
-    identity: Identity
+    identity: CallerIdentity
     console: ConsoleService
     readiness: ChangePreconditions
     hold: HoldService

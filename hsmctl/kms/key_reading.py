@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.access.admin_login import Admins
 from hsmctl.aws.metric_values import KeyStore
-from hsmctl.aws.ports import Identity
+from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
@@ -43,7 +43,7 @@ class KmsKeyReader:
     """Reads KMS keys; none is used."""
 
     clock: Clock
-    identity: Identity
+    identity: CallerIdentity
     keys: KmsKeys
     checks: StoreChecks
     trail: CloudTrail

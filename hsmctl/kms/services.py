@@ -39,7 +39,7 @@ class _KmsOutside(Protocol):
     @property
     def key_stores(self) -> KeyStores: ...
     @property
-    def grounds(self) -> ClusterPlacement: ...
+    def placement(self) -> ClusterPlacement: ...
     @property
     def trail(self) -> CloudTrail: ...
     @property
@@ -69,7 +69,7 @@ class KmsServices:
             clock=self.drafts.clock,
             plane=self.drafts.plane,
             stores=self.ports.key_stores,
-            placement=self.ports.grounds,
+            placement=self.ports.placement,
             network=self.ports.kms.network,
             console=self.readiness.console,
             customer_ca=self.customer_ca,

@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.aws.ports import Identity
+from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.ports import Clock
 from hsmctl.net.answers import CollectedAnswers, MissingData
@@ -89,7 +89,7 @@ class NetCollectService:
     """Collects snapshots in one account."""
 
     clock: Clock
-    identity: Identity
+    identity: CallerIdentity
     reader: NetworkReader
     cache: NetworkCache
     seconds: float = 60.0

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.aws.cluster import BackupState, Cluster
-from hsmctl.aws.ports import Identity
+from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.ports import Clock
@@ -81,7 +81,7 @@ class PostureService:
     """The clusters of one region of a context, and its account."""
 
     clock: Clock
-    identity: Identity
+    identity: CallerIdentity
     region: str
     status: StatusService
     evidence: EvidenceService
@@ -98,12 +98,12 @@ class PostureService:
     clients: Sequence[ClientEntry]
     waivers: Sequence[Waiver]
 
-    def check(self, wish: PostureOptions) -> PostureReport:
+    def check(self, options: PostureOptions) -> PostureReport:
         """The results of the rules, worst first; raises the errors of `read`."""
-        about_account, about_clusters = self.read(wish, needed_facts(wish.rules))
-        results = judge_account(about_account, self.waivers, wish.rules)
+        about_account, about_clusters = self.read(options, needed_facts(options.rules))
+        results = judge_account(about_account, self.waivers, options.rules)
         for facts in about_clusters:
-            results += judge_cluster(facts, self.waivers, wish.rules)
+            results += judge_cluster(facts, self.waivers, options.rules)
         return PostureReport(
             account=about_account.account,
             region=self.region,
@@ -112,11 +112,11 @@ class PostureService:
             results=worst_first(results),
         )
 
-    def snapshot(self, wish: PostureOptions) -> Estate:
+    def snapshot(self, options: PostureOptions) -> Estate:
         """Everything that matters for security; raises the errors of `read`."""
-        return estate(*self.read(wish, FACTS))
+        return estate(*self.read(options, FACTS))
 
-    def read(self, wish: PostureOptions, needed: frozenset[str]) -> tuple[AccountFacts, tuple[ClusterFacts, ...]]:
+    def read(self, options: PostureOptions, needed: frozenset[str]) -> tuple[AccountFacts, tuple[ClusterFacts, ...]]:
         """The facts of these names about the account and its clusters.
 
         Raises:
@@ -124,10 +124,10 @@ class PostureService:
             Unreachable: CloudHSM did not answer in time.
             Conflict: a named cluster does not exist.
         """
-        until = self.clock.monotonic() + wish.seconds
+        until = self.clock.monotonic() + options.seconds
         account = self.identity.caller().account
-        standings = self.status.look(StatusOptions(ids=wish.ids, seconds=wish.seconds * _SHARE_FOR_STATUS))
-        read = self._read(standings, needed, until)
+        statuses = self.status.look(StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS))
+        read = self._read(statuses, needed, until)
         shared = read.pop(_ACCOUNT)
         now = self.clock.now()
         about_clusters = tuple(
@@ -137,7 +137,7 @@ class PostureService:
                 status=Ok(one),
                 **_known(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
             )
-            for one in standings
+            for one in statuses
         )
         about_account = AccountFacts(
             account=account, region=self.region, at=now, hosts=self._instances, **_known(AccountFacts, shared)
@@ -145,12 +145,12 @@ class PostureService:
         return about_account, about_clusters
 
     def _read(
-        self, standings: Sequence[ClusterStatus], needed: frozenset[str], until: float
+        self, statuses: Sequence[ClusterStatus], needed: frozenset[str], until: float
     ) -> dict[str, dict[str, Outcome[Any]]]:
         """The facts, by whom they are about."""
-        queries = [*self._of_account(), *(each for one in standings for each in self._of_cluster(one.cluster))]
+        queries = [*self._of_account(), *(each for one in statuses for each in self._of_cluster(one.cluster))]
         wanted = [query for query in queries if query.fact in needed]
-        read: dict[str, dict[str, Outcome[Any]]] = {_ACCOUNT: {}, **{one.cluster.cluster_id: {} for one in standings}}
+        read: dict[str, dict[str, Outcome[Any]]] = {_ACCOUNT: {}, **{one.cluster.cluster_id: {} for one in statuses}}
         for query, outcome in each(wanted, lambda query: query.read(), clock=self.clock, deadline=until):
             read[query.about][query.fact] = outcome
         return read

@@ -144,7 +144,7 @@ class DrillPlans:
         """This subnet, else one in which the source cluster works, else one of the context."""
         own = (*(hsm.subnet_id for hsm in cluster.active_hsms), *cluster.subnets.values()) if cluster else ()
         name = next(filter(None, (wanted, *own, *self.context.subnets.values())), "")
-        for subnet in self.restores.grounds.subnets([name]) if name else ():
+        for subnet in self.restores.placement.subnets([name]) if name else ():
             return subnet
         why = f"{name or 'the cluster of the backup'} is not in {self.restores.plane.region}"
         raise Conflict("no subnet for the temporary cluster", why, "--subnet ID")

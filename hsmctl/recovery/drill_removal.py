@@ -40,7 +40,7 @@ class DrillRemoval:
     clock: Clock
     plane: ControlPlane
     backups: Backups
-    interlocks: SafetyCheckService
+    safety_checks: SafetyCheckService
     every: float
     """Seconds between two attempts."""
 
@@ -104,7 +104,7 @@ class DrillRemoval:
             raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {step.inputs['drill']}", _KEEP)
         if len(cluster.subnets) != 1:
             raise Conflict(f"{cluster_id} is not deleted", "it has several subnets, so no drill created it", _KEEP)
-        for precondition in self.interlocks.before_all(cluster, SafetyCheck.HOLD, waivers={}):
+        for precondition in self.safety_checks.before_all(cluster, SafetyCheck.HOLD, waivers={}):
             precondition.check()
         return cluster
 

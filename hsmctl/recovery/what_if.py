@@ -31,7 +31,7 @@ class WhatIfService:
     """Collects the facts of a what-if. It changes nothing and uses no key."""
 
     clock: Clock
-    interlocks: SafetyCheckService
+    safety_checks: SafetyCheckService
     net: NetCollectService
     clients: Clients
     entries: Sequence[ClientEntry]
@@ -41,15 +41,15 @@ class WhatIfService:
         reads = TimedReads(self.clock, seconds)
         keys = reads.start("the keys", lambda: read_keys(cluster, _KEY_PART * seconds))
         unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
-        backups = reads.start("CloudHSM", lambda: self.interlocks.plane.backups(cluster.cluster_id))
-        stores = reads.start("KMS", self.interlocks.key_stores.all)
+        backups = reads.start("CloudHSM", lambda: self.safety_checks.plane.backups(cluster.cluster_id))
+        stores = reads.start("KMS", self.safety_checks.key_stores.all)
         clients = self._clients(cluster, reads)
         return LossFacts(
             cluster=cluster, unhealthy=unhealthy(), keys=keys(), backups=backups(), key_stores=stores(), clients=clients
         )
 
     def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
-        ids, checks = [hsm.hsm_id for hsm in cluster.active_hsms], self.interlocks
+        ids, checks = [hsm.hsm_id for hsm in cluster.active_hsms], self.safety_checks
         samples = checks.metrics.samples(cluster.cluster_id, ids, UNHEALTHY, checks.span) if ids else {}
         return frozenset(name for name, values in samples.items() if values and values[-1].value)
 

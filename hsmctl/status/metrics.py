@@ -46,7 +46,7 @@ class MetricsService:
 
     def errors(self) -> tuple[HsmctlError, ...]:
         """Why facts of the last collection are unknown, each once."""
-        found = (error for place in self._last.places for one in place.standings for error in one.errors)
+        found = (error for place in self._last.places for one in place.statuses for error in one.errors)
         return tuple({str(error): error for error in found}.values())
 
     def families(self) -> tuple[MetricFamily, ...]:
@@ -57,5 +57,5 @@ class MetricsService:
         region = each.region
         labels = {"environment": self.environment, "context": region.context, "region": region.name}
         if isinstance(each.outcome, Ok):
-            return RegionMetrics(labels=labels, standings=each.outcome.value)
+            return RegionMetrics(labels=labels, statuses=each.outcome.value)
         return RegionMetrics(labels=labels, read=False)

@@ -90,14 +90,14 @@ class Probes:
     def _families(
         self, labels: Mapping[str, str], listing: Sequence[Collected | None], found: Sequence[Collected | None]
     ) -> tuple[MetricFamily, ...]:
-        standings = [each.status for each in found if each and each.status]
-        success = len(standings) == len(found) and all(each and each.read for each in listing)
+        statuses = [each.status for each in found if each and each.status]
+        success = len(statuses) == len(found) and all(each and each.read for each in listing)
         own = MetricFamily("hsmctl_probe_success", "Whether the target was found and read.", ((labels, success),))
         done = [each for each in found or listing if each]
         if not done:
             return (own,)
         oldest = min(done, key=lambda each: each.at)
-        place = RegionMetrics(labels=labels, standings=standings, read=all(each.read for each in done))
+        place = RegionMetrics(labels=labels, statuses=statuses, read=all(each.read for each in done))
         collection = MetricsCollection(places=(place,), at=oldest.at, took=oldest.took)
         return own, *(each for each in families(collection, self.clock.now()) if not each.counts)
 

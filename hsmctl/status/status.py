@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
-from hsmctl.aws.ports import ControlPlane, Identity, KeyStores, Metrics
+from hsmctl.aws.ports import CallerIdentity, ControlPlane, KeyStores, Metrics
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
@@ -76,13 +76,13 @@ class StatusService:
 
     clock: Clock
     plane: ControlPlane
-    identity: Identity
+    identity: CallerIdentity
     wanted: Sequence[str]
     """The context's clusters; empty for all."""
     metrics: Metrics
     key_stores: KeyStores
     holds: Holds
-    papers: CertificateChecker
+    certificate_checker: CertificateChecker
     customer_ca: Callable[[], str | None]
     """The customer CA's certificate, if the context has it."""
     history: History
@@ -95,7 +95,7 @@ class StatusService:
     reach: Callable[[Cluster], ClientReach] | None
     """Checks the paths from the context's clients; None if it has none."""
 
-    def look(self, wish: StatusOptions) -> tuple[ClusterStatus, ...]:
+    def look(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
         """The status of every cluster, worst first.
 
         Raises:
@@ -103,21 +103,21 @@ class StatusService:
             Unreachable: CloudHSM did not answer in time.
             Conflict: a named cluster does not exist.
         """
-        deadline = self.clock.monotonic() + wish.seconds
-        clusters = within(lambda: self._clusters(wish.ids), "CloudHSM", clock=self.clock, deadline=deadline)
-        return self.judge(clusters, wish, deadline, self.plane.backups)
+        deadline = self.clock.monotonic() + options.seconds
+        clusters = within(lambda: self._clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
+        return self.judge(clusters, options, deadline, self.plane.backups)
 
     def judge(
         self,
         clusters: Sequence[Cluster],
-        wish: StatusOptions,
+        options: StatusOptions,
         deadline: float,
         backups: Callable[[str], Sequence[Backup]],
     ) -> tuple[ClusterStatus, ...]:
         """The status of these clusters, worst first, from what can be read until a monotonic time."""
         now = self.clock.now()
         told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
-        asks = [ask for cluster in clusters for ask in self._queries(cluster, wish, deadline - _JUDGING_SECONDS)]
+        asks = [ask for cluster in clusters for ask in self._queries(cluster, options, deadline - _JUDGING_SECONDS)]
         asks.append(_FactQuery("", "stores", self.key_stores.all))
         asks += [_FactQuery("", "operations", self._interrupted), _FactQuery("", "journal_losses", self.journal_losses)]
         asks += [_FactQuery(name, "backups", partial(backups, name)) for name in told]
@@ -128,7 +128,7 @@ class StatusService:
         for name, facts in told.items():
             facts["open_operations"] = _operations_of(name, interrupted)
         known = (Facts(cluster=one, at=now, **everywhere, **told[one.cluster_id]) for one in clusters)
-        return worst_first([cluster_status(facts, wish.oldest_backup) for facts in known])
+        return worst_first([cluster_status(facts, options.oldest_backup) for facts in known])
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
         self.identity.caller()  # fails if the account is not the context's
@@ -144,21 +144,21 @@ class StatusService:
             raise Conflict(f"{', '.join(sorted(missing))} not found", f"not in {region}", "hsmctl cluster list")
         return found
 
-    def _queries(self, cluster: Cluster, wish: StatusOptions, until: float) -> Iterator[_FactQuery]:
+    def _queries(self, cluster: Cluster, options: StatusOptions, until: float) -> Iterator[_FactQuery]:
         name = cluster.cluster_id
         active = [hsm.hsm_id for hsm in cluster.active_hsms]
-        yield _FactQuery(name, "papers", lambda: tuple(self._certificates(cluster)))
+        yield _FactQuery(name, "expiries", lambda: tuple(self._certificates(cluster)))
         yield _FactQuery(name, "hold", lambda: self.holds.of(name))
         yield _FactQuery(name, "known_problems", lambda: self.history.problems(name))
         yield _FactQuery(name, "last_check", lambda: self._last_check(name))
         if active:
             yield _FactQuery(name, "unhealthy", lambda: self.metrics.samples(name, active, UNHEALTHY, _METRIC_MAX_AGE))
         if active and cluster.state in RUNNING_STATES:
-            levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if wish.host else [])})
+            levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if options.host else [])})
             yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, until))
             yield _FactQuery(name, "sessions", lambda: self.metrics.samples(name, active, _SESSIONS, _METRIC_MAX_AGE))
         reach = self.reach
-        if wish.reach and reach is not None and cluster.hsms:
+        if options.reach and reach is not None and cluster.hsms:
             yield _FactQuery(name, "reach", lambda: reach(cluster))
 
     def _certificates(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
@@ -167,7 +167,7 @@ class StatusService:
         texts["customer CA"] = self.customer_ca() if cluster.certificates.cluster else None
         for what, text in texts.items():
             if text:
-                yield CertificateExpiry(what=what, expires=self.papers.describe(text).expires)
+                yield CertificateExpiry(what=what, expires=self.certificate_checker.describe(text).expires)
 
     def _coverage(self, cluster: Cluster, levels: frozenset[EvidenceLevel], until: float) -> CoverageReport:
         report = self.evidence.check(cluster, levels, deadline=until)

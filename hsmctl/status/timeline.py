@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import ControlPlane, Identity
+from hsmctl.aws.ports import CallerIdentity, ControlPlane
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, within
@@ -74,7 +74,7 @@ class TimelineService:
     trail: CloudTrail
     audit: AuditLog
     journal: Journal
-    identity: Identity
+    identity: CallerIdentity
 
     def collect(self, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
         """The events of a cluster between two times; what is silent after `seconds` counts as not read.

@@ -14,7 +14,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.ports import Clock
 from hsmctl.team.io.state_copy import StateCopy
-from hsmctl.team.ports import Bucket, StoredObject
+from hsmctl.team.ports import Bucket, BucketObject
 
 T = TypeVar("T")
 
@@ -55,7 +55,7 @@ class BucketAccess:
         """The version of each object in a folder whose key sorts after `after`."""
         return self._ask(lambda: self._bucket.versions(folder, after))
 
-    def get(self, key: str) -> StoredObject | None:
+    def get(self, key: str) -> BucketObject | None:
         """The object; None if there is none."""
         return self._ask(lambda: self._bucket.get(key))
 
@@ -63,7 +63,7 @@ class BucketAccess:
         """Write an object if its version is `replaces`; None if another writer was first."""
         return self._ask(lambda: self._bucket.put(key, body, replaces))
 
-    def batches(self, keys: Sequence[str]) -> Iterator[dict[str, StoredObject]]:
+    def batches(self, keys: Sequence[str]) -> Iterator[dict[str, BucketObject]]:
         """The objects that exist, read in parallel, in batches that follow the order of the keys."""
         for start in range(0, len(keys), _BATCH):
             deadline, found = self._clock.monotonic() + _BATCH_SECONDS, {}

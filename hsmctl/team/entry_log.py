@@ -15,7 +15,7 @@ from typing import Any
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.team.bucket_access import BucketAccess
 from hsmctl.team.io.state_copy import StateCopy
-from hsmctl.team.ports import StoredObject
+from hsmctl.team.ports import BucketObject
 from hsmctl.team.rules.chain import Chain, MachineChain, stamped
 from hsmctl.team.rules.entry import ENTRIES, SharedEntry, entry_key, entry_number, parse_entry
 
@@ -120,7 +120,7 @@ class EntryLog:
         key, body = entry_key(self._chain.last + 1), self._chain.linked(entry).encoded()
         version = self._bucket.put(key, body, None)
         if version:
-            self._keep({key: StoredObject(body, version, timedelta())})
+            self._keep({key: BucketObject(body, version, timedelta())})
         return version is not None
 
     def _read_new(self) -> None:
@@ -150,11 +150,11 @@ class EntryLog:
             raise self._damaged(f"entry {chain.last} was {'changed' if found else 'deleted'}")
         self._last_version = found.version
 
-    def _read_all(self) -> dict[str, StoredObject]:
+    def _read_all(self) -> dict[str, BucketObject]:
         keys = sorted(filter(entry_number, self._bucket.versions(ENTRIES)))
         return {key: found for batch in self._bucket.batches(keys) for key, found in batch.items()}
 
-    def _keep(self, objects: Mapping[str, StoredObject]) -> None:
+    def _keep(self, objects: Mapping[str, BucketObject]) -> None:
         if objects:
             self._chain.extend({entry_number(key): found.body for key, found in objects.items()})
             self._last_version = objects[max(objects)].version
@@ -164,5 +164,5 @@ class EntryLog:
         return Conflict(f"the journal in {self._bucket.url} is damaged", why, "hsmctl journal verify")
 
 
-def _chain_of(objects: Mapping[str, StoredObject]) -> Chain:
+def _chain_of(objects: Mapping[str, BucketObject]) -> Chain:
     return Chain({entry_number(key): found.body for key, found in objects.items()})

@@ -11,7 +11,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import age, lasting, shell_word
 from hsmctl.team.bucket_access import BucketAccess
-from hsmctl.team.ports import StoredObject
+from hsmctl.team.ports import BucketObject
 from hsmctl.team.rules.lease import LIFE, RENEWAL, Lease, lease_key, parse_lease
 
 _TRIES = 4
@@ -71,7 +71,7 @@ class HeldLease:
             version = self._replaceable(self._bucket.get(key))
         raise Conflict(f"{self._target} is being changed", "other machines keep taking its lock", "try again")
 
-    def _replaceable(self, found: StoredObject | None) -> str | None:
+    def _replaceable(self, found: BucketObject | None) -> str | None:
         """The version of the stored lease, if this process may replace it."""
         there = parse_lease(found.body) if found else None
         if self._version and (there is None or there.ended or there.lease_id != self._lease.lease_id):
@@ -86,7 +86,7 @@ class HeldLease:
             return "it was deleted"
         return there.ended if there.lease_id == self._lease.lease_id else f"{there} has taken it"
 
-    def _busy(self, there: Lease, found: StoredObject) -> Conflict:
+    def _busy(self, there: Lease, found: BucketObject) -> Conflict:
         unlock = f"hsmctl team unlock {shell_word(self._target)} --reason TEXT"
         return Conflict(
             f"{self._target} is being changed",

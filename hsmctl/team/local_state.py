@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from hsmctl.base.ports import Clock
     from hsmctl.change.io.journal import FileJournal
     from hsmctl.change.ports import Holds, Locks
-    from hsmctl.cluster.ports import InitializationStore
+    from hsmctl.cluster.initialization_ports import InitializationStore
     from hsmctl.sync.ports import History
 
 

@@ -15,7 +15,7 @@ from hsmctl.change.ports import Locks
 from hsmctl.team.bucket_access import BucketAccess
 from hsmctl.team.held_lease import HeldLease
 from hsmctl.team.journal import OUT_OF_DATE, SharedJournal
-from hsmctl.team.ports import StoredObject
+from hsmctl.team.ports import BucketObject
 from hsmctl.team.rules.lease import LOCKS, Lease, lease_key, lease_target, parse_lease
 
 
@@ -98,7 +98,7 @@ class SharedLocks:
         machine, now = self.journal.machine(), self.clock.now()
         return Lease(lease_id=token_hex(16), owner=self.user(), machine=machine, pid=os.getpid(), since=now)
 
-    def _lock(self, name: str, found: StoredObject) -> TeamLock:
+    def _lock(self, name: str, found: BucketObject) -> TeamLock:
         lease = parse_lease(found.body)
         return TeamLock(
             target=name,

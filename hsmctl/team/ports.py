@@ -12,7 +12,7 @@ LARGEST_OBJECT = 32 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class StoredObject:
+class BucketObject:
     """One object of the bucket."""
 
     body: bytes
@@ -40,7 +40,7 @@ class Bucket(Protocol):
         """The version of each object in a folder whose key sorts after `after`."""
         ...
 
-    def get(self, key: str) -> StoredObject | None:
+    def get(self, key: str) -> BucketObject | None:
         """The object; None if there is none."""
         ...
 

@@ -64,7 +64,7 @@ FORMS = (
     form_command("copy_backup", "copy a backup to another region", "backup", "copy"),
     form_command("delete_backup", "delete a backup; it can be restored for 7 days", "backup", "delete"),
     form_command("restore_backup", "restore a deleted backup", "backup", "restore"),
-    form_command("retain_backup", "keep a backup for ever, whatever the cluster's retention is", "backup", "retain"),
+    form_command("retain_backup", "keep a backup forever, whatever the cluster's retention is", "backup", "retain"),
     form_command("release_backup", "apply the cluster's retention to a backup again", "backup", "release"),
     form_command("scale", "set the number of HSMs", "cluster", "scale")._replace(
         shorthand=lambda word: "total" if word.isdecimal() else ""

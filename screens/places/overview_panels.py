@@ -154,9 +154,9 @@ class Overview:
                 yield PanelRow(Mark.REPORTED, status.cluster, f"{each.backup_id} {age(self.now, each.created):>6} old")
 
     def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.papers)
+        yield from _unknown(status, facts.expiries)
         marks = {each.about: finding_mark(each) for each in status.problems if each.topic is StatusTopic.CERTIFICATE}
-        for each in facts.papers.value if isinstance(facts.papers, Ok) else ():
+        for each in facts.expiries.value if isinstance(facts.expiries, Ok) else ():
             days = (each.expires - self.now).days
             says = f"{each.expires:%Y-%m-%d} {'expired' if days < 0 else f'in {days:,} d':>11}  {each.what}"
             yield PanelRow(marks.get(each.what, Mark.REPORTED), status.cluster, says, urgency=-days)

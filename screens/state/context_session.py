@@ -109,8 +109,8 @@ class ContextSession:
         self._standing, self._read_in["status"] = True, self.epoch
         try:
             found = await call(partial(_stand, self.hsmctl), seconds=STAND_SECONDS + 10.0)
-            standings = {each.cluster.cluster_id: each for each in found}
-            self._know(self.estate._replace(statuses=standings, status_error=None))
+            statuses = {each.cluster.cluster_id: each for each in found}
+            self._know(self.estate._replace(statuses=statuses, status_error=None))
         except HsmctlError as error:
             self._know(self.estate._replace(status_error=error))
         finally:

@@ -18,7 +18,7 @@ from emulated_aws import ACCOUNT, KEY_ID, REGION, SUBNET_IDS, ZONES, EmulatedAws
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.errors import translated
-from hsmctl.aws.ports import Caller, ControlPlane, Identity
+from hsmctl.aws.ports import Caller, CallerIdentity, ControlPlane
 from hsmctl.aws.session import Aws
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
@@ -359,7 +359,7 @@ def test_a_value_that_boto3_refuses_is_a_usage_error(plane: ControlPlane) -> Non
 def test_the_caller_must_belong_to_the_contexts_account(emulated: EmulatedAws) -> None:
     aws = connect(emulated.url)
     us = Caller(account=ACCOUNT, arn=f"arn:aws:iam::{ACCOUNT}:user/lab")
-    identities: tuple[Identity, ...] = (aws.identity(), aws.identity(ACCOUNT))
+    identities: tuple[CallerIdentity, ...] = (aws.identity(), aws.identity(ACCOUNT))
     assert [identity.caller() for identity in identities] == [us, us]
     with pytest.raises(Denied, match="wrong account"):
         aws.identity("999999999999").caller()

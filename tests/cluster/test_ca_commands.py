@@ -47,7 +47,7 @@ class CaWorld(TokenWorld):
         ask: Callable[[str], Secret] = lambda _: Secret("correct horse"),
     ) -> Hsmctl:
         facade = World.hsmctl(self, context or self.context, folder=self.folder / "state", ask=ask)
-        vars(facade).update(tokens=self.real, ceremony=replace(facade.ceremony, papers=X509Checker()))
+        vars(facade).update(tokens=self.real, ceremony=replace(facade.ceremony, certificate_checker=X509Checker()))
         return facade
 
     def make_ca(self, label: str, *what: str) -> None:

@@ -17,8 +17,8 @@ from world import NOW, FakeClock
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import Secret
+from hsmctl.cluster.initialization_ports import Authority
 from hsmctl.cluster.io.ca_folder import CERTIFICATE, KEY, SoftwareAuthority
-from hsmctl.cluster.ports import Authority
 from hsmctl.lab.aws.cluster_certificates import check_signed_certificate
 
 PASSPHRASE = Secret("correct horse battery staple")

@@ -26,9 +26,9 @@ WANTED = NewCluster(subnets=("subnet-a", "subnet-b"), hsm_type="hsm2m.medium", m
 BACKUP = "backup-q2w3e4r5t6y"
 
 
-def grounds(facade: Hsmctl, *subnets: ClusterSubnet, most: int = 4, documented: bool = True) -> None:
+def placement(facade: Hsmctl, *subnets: ClusterSubnet, most: int = 4, documented: bool = True) -> None:
     known = FakeGrounds(known=subnets, most=most, documented=documented)
-    vars(facade)["changes"] = replace(facade.changes, grounds=known)
+    vars(facade)["changes"] = replace(facade.changes, placement=known)
 
 
 def subnet(name: str, zone: str, vpc: str = "vpc-1", free: int = 9) -> ClusterSubnet:
@@ -55,7 +55,7 @@ def test_a_cluster_is_created_with_its_options(tmp_path: Path) -> None:
 )
 def test_unsuitable_subnets_are_refused(subnets: list[ClusterSubnet], why: str, tmp_path: Path) -> None:
     _, facade = opened(world.three_hsms(), tmp_path)
-    grounds(facade, *subnets)
+    placement(facade, *subnets)
     plan = facade.changes.plan_create(WANTED, {SafetyCheck.ZONES: "told to"})
     (unmet,) = plan.unmet
     assert why in unmet.why
@@ -73,11 +73,11 @@ def test_one_zone_needs_a_reason_and_dual_stack_needs_ipv6_prefixes(tmp_path: Pa
 def test_the_accounts_quota_refuses_and_the_documented_default_does_not(tmp_path: Path) -> None:
     _, facade = opened(world.three_hsms(), tmp_path)
     known = (subnet("a", "z1"), subnet("b", "z2"))
-    grounds(facade, *known, most=1)
+    placement(facade, *known, most=1)
     plan = facade.changes.plan_create(WANTED, {})
     assert plan.unmet == ()
     assert any("documented" in each.why for each in plan.preconditions)
-    grounds(facade, *known, most=1, documented=False)
+    placement(facade, *known, most=1, documented=False)
     assert ["quota" in each.what for each in facade.changes.plan_create(WANTED, {}).unmet] == [True]
 
 

@@ -16,8 +16,8 @@ from world import NOW, FakeClock
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, UsageError
+from hsmctl.cluster.initialization_ports import HardwareIdentity
 from hsmctl.cluster.io.hardware_identity import HardwareVerifier
-from hsmctl.cluster.ports import HardwareIdentity
 from hsmctl.lab.aws.cluster_certificates import AWS_ROOT, MANUFACTURER_ROOT, create_certificates
 
 LATE, EARLY = (-20, -10), (10, 20)
@@ -188,12 +188,12 @@ def test_genuine_hardware_whose_certificate_ended_with_its_root_still_verifies(t
 
 
 def test_the_labs_certificates_are_verified_only_with_its_own_roots(tmp_path: Path) -> None:
-    papers = create_certificates(tmp_path, "hsm-aaaaaaaaaaa", "FIPS", datetime.now(UTC))
+    certificates = create_certificates(tmp_path, "hsm-aaaaaaaaaaa", "FIPS", datetime.now(UTC))
     shown = Certificates(
-        csr=papers.csr,
-        hsm=papers.hsm_certificate,
-        aws_hardware=papers.aws_hardware_certificate,
-        manufacturer_hardware=papers.manufacturer_hardware_certificate,
+        csr=certificates.csr,
+        hsm=certificates.hsm_certificate,
+        aws_hardware=certificates.aws_hardware_certificate,
+        manufacturer_hardware=certificates.manufacturer_hardware_certificate,
     )
     roots = {"aws_root": tmp_path / AWS_ROOT, "manufacturer_root": tmp_path / MANUFACTURER_ROOT}
     assert len(HardwareVerifier(**roots, clock=SystemClock()).verify(shown)) == 7

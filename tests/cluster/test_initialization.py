@@ -187,7 +187,7 @@ def test_each_step_names_the_next_command(tmp_path: Path) -> None:
         "InitializeCluster accepted",
     ):
         assert part in written
-    assert service.papers.fingerprint(CUSTOMER.pem) in written
+    assert service.certificate_checker.fingerprint(CUSTOMER.pem) in written
 
 
 def test_unverified_hardware_is_signed_only_with_a_reason_and_stays_marked(tmp_path: Path) -> None:

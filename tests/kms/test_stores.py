@@ -18,8 +18,8 @@ INTERNET = {"Associations": [{"Main": True}], "Routes": [{"GatewayId": "igw-1"}]
 
 
 def last_subnet(world, *free):
-    *others, last = world.grounds.known
-    world.grounds.known = (*others, *(replace(last, free=each) for each in free))
+    *others, last = world.placement.known
+    world.placement.known = (*others, *(replace(last, free=each) for each in free))
 
 
 def clone(world, **changes):

@@ -23,7 +23,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, plan_from_record
 from hsmctl.cli.safety_overrides import OPTIONS
 from hsmctl.cluster.commands import cluster, hsm
-from hsmctl.cluster.rules import safety_checks
+from hsmctl.cluster.rules import key_count_checks, safety_checks
 from hsmctl.cluster.rules.safety_checks import Removal
 
 
@@ -101,8 +101,8 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
     seen = [
         safety_checks.enough_left(cluster_now, leaving),
         safety_checks.zones_left(cluster_now, leaving),
-        safety_checks.equal_counts(every, Ok({}), timedelta(minutes=15)),
-        safety_checks.not_richest(cluster_now, leaving, Ok({})),
+        key_count_checks.equal_counts(every, Ok({}), timedelta(minutes=15)),
+        key_count_checks.not_richest(cluster_now, leaving, Ok({})),
         safety_checks.healthy(cluster_now, leaving, Ok(frozenset())),
         safety_checks.recent_backup(cluster_now, Ok(()), now),
         safety_checks.restorable(cluster_now, Ok(())),
@@ -123,10 +123,10 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
 def test_the_last_copy_of_a_key_is_waived_only_while_nobody_could_count(tmp_path: Path) -> None:
     world, going = World(), three_hsms().hsms[0].hsm_id
     leaving = Removal(hsm_ids=frozenset({going}), keep={})
-    unseen = safety_checks.not_richest(three_hsms(), leaving, Ok({})).waived_by("nobody counts here")
+    unseen = key_count_checks.not_richest(three_hsms(), leaving, Ok({})).waived_by("nobody counts here")
     assert unseen.met
     counts = {hsm.hsm_id: [Sample(world.clock.now(), 9 if hsm.hsm_id == going else 5)] for hsm in three_hsms().hsms}
-    seen = safety_checks.not_richest(three_hsms(), leaving, Ok(counts)).waived_by(unseen.waived)
+    seen = key_count_checks.not_richest(three_hsms(), leaving, Ok(counts)).waived_by(unseen.waived)
     assert seen.key is SafetyCheck.RICHEST
     assert not seen.met
 

@@ -52,7 +52,7 @@ def told(where: Sequence[MetricFamily]) -> Mapping[str, MetricFamily]:
 
 
 def test_findings_are_levels_and_unknown_is_3_without_a_number() -> None:
-    place = RegionMetrics(labels={"region": "eu-central-1"}, standings=(stood(),))
+    place = RegionMetrics(labels={"region": "eu-central-1"}, statuses=(stood(),))
     found = told(families(MetricsCollection(places=(place,), at=NOW), NOW + timedelta(seconds=40)))
     levels = {labels["topic"]: value for labels, value in found["hsmctl_finding_level"].samples}
     assert (levels["backup"], levels["kms"], levels["state"]) == (0, 3, 0)
@@ -132,7 +132,7 @@ def test_an_unusable_file_or_address_is_refused(tmp_path: Path) -> None:
 def test_any_cluster_name_is_a_label_that_prometheus_reads(name: str, tmp_path: Path) -> None:
     standing = stood()
     named = replace(standing, cluster=replace(standing.cluster, tags={"Name": name}))
-    place = RegionMetrics(labels={"region": "eu-central-1"}, standings=(named,))
+    place = RegionMetrics(labels={"region": "eu-central-1"}, statuses=(named,))
     file = tmp_path / "hsmctl.prom"
     PrometheusExporter().write(file, families(MetricsCollection(places=(place,), at=NOW), NOW))
     (labels, _), *_ = parsed(file.read_text())["hsmctl_cluster_level"]

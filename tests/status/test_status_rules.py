@@ -49,7 +49,7 @@ WELL = Facts(
     last_check=Ok(None),
     stores=Ok(()),
     backups=Ok((backup(4),)),
-    papers=Ok((CertificateExpiry(what="cluster", expires=NOW + timedelta(days=900)),)),
+    expiries=Ok((CertificateExpiry(what="cluster", expires=NOW + timedelta(days=900)),)),
     reach=Ok(ClientReach(verdicts={"app1": "reachable"})),
     hold=Ok(None),
     open_operations=Ok(()),
@@ -121,13 +121,13 @@ CROWDED = replace(three_hsms(), hsms=tuple(replace(hsm, zone="eu-central-1a") fo
         ),
         ({"backups": Ok(())}, "backup", "critical", "there is no READY backup"),
         (
-            {"papers": Ok((CertificateExpiry(what="cluster", expires=NOW),))},
+            {"expiries": Ok((CertificateExpiry(what="cluster", expires=NOW),))},
             "certificate",
             "critical",
             "expired on 2026-11-23",
         ),
         (
-            {"papers": Ok((CertificateExpiry(what="hsm", expires=NOW + timedelta(days=9)),))},
+            {"expiries": Ok((CertificateExpiry(what="hsm", expires=NOW + timedelta(days=9)),))},
             "certificate",
             "warning",
             "expires on 2026-12-02",
@@ -200,7 +200,7 @@ def test_hsm1_is_out_of_support_and_a_migration_has_a_deadline() -> None:
 
 def test_a_cluster_before_activation_is_not_blamed_for_missing_data() -> None:
     empty = replace(three_hsms(), state=ClusterState.UNINITIALIZED, hsms=())
-    found = judged(Facts(cluster=empty, at=NOW, backups=Ok(()), papers=Ok(()), stores=Ok(())))
+    found = judged(Facts(cluster=empty, at=NOW, backups=Ok(()), expiries=Ok(()), stores=Ok(())))
     assert [each.severity for each in found.problems] == [StatusSeverity.PENDING]
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import world
 from certificates import Issuer, csr, root
 from cryptography.hazmat.primitives.asymmetric import ec
-from memory_initialization import MemoryCeremonies, WordPapers
+from memory_initialization import MemoryCeremonies, WordCertificates
 from world import CLUSTER, NOW
 
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, Hsm
@@ -23,11 +23,11 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.cluster_runners import ClusterRunners
 from hsmctl.cluster.hsm_runners import HsmRunners
 from hsmctl.cluster.initialization import InitializationService
+from hsmctl.cluster.initialization_ports import Authority, HardwareIdentity
 from hsmctl.cluster.io.ca_choice import NamedAuthorities
 from hsmctl.cluster.io.certificate_rules import X509Checker
 from hsmctl.cluster.io.hardware_identity import HardwareVerifier
 from hsmctl.cluster.io.initialization_files import FileInitializationStore
-from hsmctl.cluster.ports import Authority, HardwareIdentity
 
 KEY, OTHER_KEY, HARDWARE_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(3))
 AWS, MANUFACTURER, STRANGER, CUSTOMER = (root(name, NOW) for name in ("AWS", "Marvell", "Mallory", "Example Ltd"))
@@ -144,7 +144,7 @@ class Estate:
             journal=journal or self.journal(),
             cluster=self.cluster,
             ceremonies=self.remembered if self.words else FileInitializationStore(self.folder / "ceremony", self.clock),
-            papers=WordPapers() if self.words else X509Checker(),
+            certificate_checker=WordCertificates() if self.words else X509Checker(),
             authorities=NamedAuthorities(
                 context_authority=world.FakeAuthority() if self.words else self.authority,
                 passphrase=lambda _: Secret("correct horse"),

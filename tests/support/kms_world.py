@@ -89,7 +89,7 @@ class KmsWorld(World):
         self.cluster = replace(three_hsms(), certificates=Certificates(cluster=certificate))
         self.put(self.cluster)
         self.consoles.cluster.keys = (ReportedKey(reference="0x01", label="of-an-application"),)
-        self.grounds = FakeGrounds()
+        self.placement = FakeGrounds()
         self.group = {"GroupId": "sg-0a1b2c3d", "IpPermissions": [_MEMBERS], "IpPermissionsEgress": [_MEMBERS]}
         self.routes = []
         self.failure = ""
@@ -111,7 +111,7 @@ class KmsWorld(World):
             clock=lambda: self.clock.now().timestamp(),
             delay=0.05,
             clusters=lambda: list(map(_record, self.plane.clusters())),
-            free_addresses=lambda: {"subnet-c": None} | {each.subnet_id: each.free for each in self.grounds.known},
+            free_addresses=lambda: {"subnet-c": None} | {each.subnet_id: each.free for each in self.placement.known},
             log_in=lambda cluster, anchor, password: MemoryKmsUser(self, password),
             has_fault=lambda name: False,
         )
@@ -129,7 +129,7 @@ class KmsWorld(World):
             return Secret(KNOWN_PASSWORD if "kmsuser" in prompt else ADMIN_PASSWORD)
 
         facade = super().hsmctl(context or self.context, **{**more, "folder": self.folder, "ask": ask})
-        vars(facade).update(interlocks=replace(facade.interlocks, key_stores=facade.ports.key_stores))
+        vars(facade).update(safety_checks=replace(facade.safety_checks, key_stores=facade.ports.key_stores))
         return facade
 
     def ports(self, facade):
@@ -141,7 +141,7 @@ class KmsWorld(World):
         kms = KmsPorts(
             stores=AwsStoreChanges(client), keys=AwsKmsKeys(client, client), network=AwsStoreNetwork(lambda: ec2)
         )
-        vars(ports).update(kms=kms, key_stores=AwsKeyStores(client), grounds=self.grounds)
+        vars(ports).update(kms=kms, key_stores=AwsKeyStores(client), placement=self.placement)
         return ports
 
     def run(self, line, code=0):

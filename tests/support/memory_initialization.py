@@ -10,7 +10,7 @@ from hsmctl.cluster.ports import CertificateSummary
 from hsmctl.cluster.rules.initialization import Initialization
 
 
-class WordPapers:
+class WordCertificates:
     """Implements Papers and accepts everything."""
 
     def fingerprint(self, document: str) -> str:

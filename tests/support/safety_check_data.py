@@ -40,7 +40,7 @@ class FakeEstate:
     """CloudWatch does not answer before this is set."""
     now: Callable[[], datetime] = lambda: datetime.now(UTC)
 
-    def interlocks(self, plane: FakePlane, clock: FakeClock) -> SafetyCheckService:
+    def safety_checks(self, plane: FakePlane, clock: FakeClock) -> SafetyCheckService:
         """The real safety checks with this data."""
         self.now = clock.now
         return SafetyCheckService(

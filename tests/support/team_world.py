@@ -11,7 +11,7 @@ from world import World, lab_context
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.state_url import StateUrl
 from hsmctl.team.bucket_access import PAUSE_SECONDS
-from hsmctl.team.ports import StoredObject
+from hsmctl.team.ports import BucketObject
 
 SHARED = replace(lab_context(), state=StateUrl("acme-ops", "hsmctl/"))
 
@@ -37,7 +37,7 @@ class MemoryBucket:
         if key not in self.objects:
             return None
         body, version, written = self.objects[key]
-        return StoredObject(body, version, timedelta(seconds=self.clock.monotonic() - written))
+        return BucketObject(body, version, timedelta(seconds=self.clock.monotonic() - written))
 
     def put(self, key, body, replaces):
         self.before_put(key)
@@ -70,7 +70,7 @@ class TeamWorld(World):
 
     def hsmctl(self, context=None, **options):
         facade = super().hsmctl(context or SHARED, **options)
-        vars(facade).update(interlocks=replace(facade.interlocks, holds=facade.ports.holds))
+        vars(facade).update(safety_checks=replace(facade.safety_checks, holds=facade.ports.holds))
         return facade
 
     def ports(self, facade):

@@ -20,7 +20,7 @@ from memory_account import FakeAccount
 from memory_aws import FakeAws, FakeEdits, FakeIdentity, FakePlane
 from memory_clients import MemoryClients, MemoryCluster, MemoryConsoles
 from memory_history import MemoryHistory
-from memory_initialization import MemoryCeremonies, WordPapers
+from memory_initialization import MemoryCeremonies, WordCertificates
 from memory_lab import FakeLab
 from memory_recovery import MemoryRecovery
 from memory_tokens import FakeToken, FakeTokens
@@ -214,7 +214,7 @@ class World:
         facade = Hsmctl(settings, ask)
         vars(facade).update(ports=self.ports(facade), tokens=self.tokens)
         vars(facade).update(lab=replace(facade.lab, faults=self.faults, connect=lambda: _tools(facade)))
-        vars(facade).update(interlocks=self.estate.interlocks(self.plane, self.clock))
+        vars(facade).update(safety_checks=self.estate.safety_checks(self.plane, self.clock))
         if self.probe:
             vars(facade).update(probe=self.probe)
         return facade
@@ -222,17 +222,17 @@ class World:
     def ports(self, facade: Hsmctl) -> Ports:
         """The real ports, most of them replaced by this world's; locks are real, in the folder of the settings."""
         ports = Ports(facade.settings, facade.secret)
-        estate = self.estate.interlocks(self.plane, self.clock)
+        estate = self.estate.safety_checks(self.plane, self.clock)
         vars(ports).update(clock=self.clock, journal=self.journal, aws=self.aws, history=self.history, lab=self.lab)
         vars(ports).update(authority=FakeAuthority(), hardware=lambda _=(): FakeHardware())
         vars(ports).update(consoles=self.consoles, clients=self.clients)
         vars(ports).update(key_stores=estate.key_stores, metrics=estate.metrics)
         vars(ports).update(customer_ca=estate.customer_ca, trail=self.trail, audit=self.audit)
-        vars(ports).update(edits=FakeEdits(self.plane), grounds=FakeGrounds(), backups=FakeBackups(self.plane))
+        vars(ports).update(edits=FakeEdits(self.plane), placement=FakeGrounds(), backups=FakeBackups(self.plane))
         vars(ports).update(account_access=self.account, account_records=self.account)
         vars(ports).update(vpc_settings=self.account, iam_trail=self.trail)
         vars(ports).update(recovery_account=self.recovery, drill_hosts=self.recovery)
-        vars(ports).update(papers=WordPapers(), ceremonies=self.ceremonies)
+        vars(ports).update(certificate_checker=WordCertificates(), ceremonies=self.ceremonies)
         vars(ports).update(network=self.network, network_cache=NoCache())
         vars(ports).update(kms=_KMS_WITHOUT_KEYS)
         return ports

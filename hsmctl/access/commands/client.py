@@ -118,7 +118,7 @@ def configure(
     client_cert: str | None,
     client_key: str | None,
     cluster: str | None,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Write the addresses of the cluster's HSMs into the client configuration of a host.
 
@@ -127,7 +127,7 @@ def configure(
     """
     facade = session.hsmctl
     pair = _pair(client_cert, client_key)
-    return run_change(session, wish, lambda: facade.client.plan_configure(facade.cluster.only(cluster), host, pair))
+    return run_change(session, options, lambda: facade.client.plan_configure(facade.cluster.only(cluster), host, pair))
 
 
 @verb("fix", "hsmctl -c prod client fix app1 --dry-run", "hsmctl -c prod client fix app1 --ca customerCA.crt")
@@ -135,13 +135,13 @@ def configure(
 @click.option("--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context.")
 @click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
 @changes
-def fix(session: Session, host: str, ca: str, cluster: str | None, wish: ChangeOptions) -> int:
+def fix(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
     """Fix what `client check` reports on a host: addresses, CA file, retry mode, file modes.
 
     The availability check stays as it is, because it may be off on purpose. The clock is not changed either.
     """
     facade = session.hsmctl
-    return run_change(session, wish, lambda: facade.client.plan_fix(facade.cluster.only(cluster), host, ca))
+    return run_change(session, options, lambda: facade.client.plan_fix(facade.cluster.only(cluster), host, ca))
 
 
 @verb(
@@ -151,13 +151,13 @@ def fix(session: Session, host: str, ca: str, cluster: str | None, wish: ChangeO
 @click.option("--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context.")
 @click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
 @changes
-def install_ca(session: Session, host: str, ca: str, cluster: str | None, wish: ChangeOptions) -> int:
+def install_ca(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
     """Install the customer CA on a host, at the path that its client configuration names.
 
     Refused if it is not the CA of the cluster.
     """
     facade = session.hsmctl
-    return run_change(session, wish, lambda: facade.client.plan_install_ca(facade.cluster.only(cluster), host, ca))
+    return run_change(session, options, lambda: facade.client.plan_install_ca(facade.cluster.only(cluster), host, ca))
 
 
 noun = Noun("client", "Check and configure client hosts.", list_clients, check, configure, install_ca, fix)

@@ -78,7 +78,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @click.argument("file")
 @through()
 @changes
-def register(session: Session, file: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def register(session: Session, file: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Register the CA of client certificates as a trust anchor on every HSM.
 
     Run it again to add the anchor to HSMs that lack it.
@@ -88,21 +88,21 @@ def register(session: Session, file: str, reach: AdminOptions, wish: ChangeOptio
         cluster, access = reach.found(session)
         return session.hsmctl.mtls.plan_register(cluster, access, file)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb("deregister", "hsmctl -c prod mtls deregister 0x01 --confirm d5e6f7")
 @click.argument("reference")
 @through()
 @changes
-def deregister(session: Session, reference: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def deregister(session: Session, reference: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Remove a trust anchor. If mTLS is enforced, clients with its certificates can no longer connect."""
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
         return session.hsmctl.mtls.plan_deregister(cluster, access, reference)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb("enforce", "hsmctl -c prod mtls enforce --dry-run", "hsmctl -c prod mtls enforce --confirm d5e6f7")
@@ -111,7 +111,7 @@ def deregister(session: Session, reference: str, reach: AdminOptions, wish: Chan
 )
 @through()
 @changes
-def enforce(session: Session, allow_sources: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def enforce(session: Session, allow_sources: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Require a client certificate for every connection. Connections without one are dropped at once.
 
     Refused if a KMS key store uses the cluster, if an anchor is missing on an HSM or expires within 180 days, if fewer
@@ -124,13 +124,13 @@ def enforce(session: Session, allow_sources: str, reach: AdminOptions, wish: Cha
         sources = _sources(session, cluster.cluster_id).waived_by(allow_sources)
         return session.hsmctl.mtls.plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb("release", "hsmctl -c prod mtls release")
 @through()
 @changes
-def release(session: Session, reach: AdminOptions, wish: ChangeOptions) -> int:
+def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> int:
     """Allow connections without a client certificate again.
 
     To enforce mTLS later, the client host must connect with a client certificate.
@@ -142,7 +142,7 @@ def release(session: Session, reach: AdminOptions, wish: ChangeOptions) -> int:
             cluster, access, MtlsEnforcement.NONE, Precondition(what="", holds=True)
         )
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 noun = Noun("mtls", "Manage mutual TLS (client certificates).", status, register, deregister, enforce, release)

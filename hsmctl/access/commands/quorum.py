@@ -108,14 +108,14 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @through(approved=False, admin=False)
 @changes
-def register(session: Session, name: str, key: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def register(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Register an admin as an approver. The admin logs in and signs with the new key."""
 
     def plan() -> Plan:
         cluster, access = replace(reach, admin=check_name(name)).found(session)
         return session.hsmctl.quorum.plan_register(cluster, access, key)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb("set", "hsmctl -c prod quorum set user 2", "hsmctl -c prod quorum set quorum 3 --bundle approve.json")
@@ -123,7 +123,7 @@ def register(session: Session, name: str, key: str, reach: AdminOptions, wish: C
 @click.argument("value", type=int)
 @through()
 @changes
-def set_value(session: Session, service: str, value: int, reach: AdminOptions, wish: ChangeOptions) -> int:
+def set_value(session: Session, service: str, value: int, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set how many approvals a service needs: 2 to 8, or 1 to switch its quorum off.
 
     Refused unless one approver more than that is registered.
@@ -133,7 +133,7 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, w
         cluster, access = reach.found(session)
         return session.hsmctl.quorum.plan_set(cluster, access, QuorumTopic(service), value)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb(
@@ -176,14 +176,14 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
 @click.option("--everybody", is_flag=True, help="Delete the tokens of all users, not only your own.")
 @through(approved=False)
 @changes
-def delete_tokens(session: Session, reach: AdminOptions, wish: ChangeOptions, *, everybody: bool) -> int:
+def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions, *, everybody: bool) -> int:
     """Delete open tokens. Their approvals must be requested again."""
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
         return session.hsmctl.quorum.plan_delete_tokens(cluster, access, everybody=everybody)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 noun = Noun("quorum", "Manage quorum approvals.", status, register, set_value, sign, list_tokens, delete_tokens)

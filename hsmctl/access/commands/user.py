@@ -90,14 +90,14 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 @click.option("--role", type=_ROLES, required=True, help="Role of the user.")
 @through()
 @changes
-def create_user(session: Session, name: str, role: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def create_user(session: Session, name: str, role: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Create a user on every HSM. The passwords are asked for at the terminal.
 
     Refused while the client host is not connected to every HSM, or while an HSM is being added or removed: that HSM
     would never get the user.
     """
     return _carried(
-        session, wish, reach, lambda cluster, access: _users(session).plan_create(cluster, access, name, Role(role))
+        session, options, reach, lambda cluster, access: _users(session).plan_create(cluster, access, name, Role(role))
     )
 
 
@@ -105,27 +105,29 @@ def create_user(session: Session, name: str, role: str, reach: AdminOptions, wis
 @click.argument("name")
 @through()
 @changes
-def delete_user(session: Session, name: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Delete a user from every HSM. A user who owns keys cannot be deleted."""
-    return _carried(session, wish, reach, lambda cluster, access: _users(session).plan_delete(cluster, access, name))
+    return _carried(session, options, reach, lambda cluster, access: _users(session).plan_delete(cluster, access, name))
 
 
 @verb("change-password", "hsmctl -c prod user change-password alice")
 @click.argument("name")
 @through()
 @changes
-def change_password(session: Session, name: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def change_password(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set a user's password on every HSM. An approver must register again afterwards."""
-    return _carried(session, wish, reach, lambda cluster, access: _users(session).plan_password(cluster, access, name))
+    return _carried(
+        session, options, reach, lambda cluster, access: _users(session).plan_password(cluster, access, name)
+    )
 
 
 @verb("unlock", "hsmctl -c prod user unlock alice")
 @click.argument("name")
 @through()
 @changes
-def unlock_user(session: Session, name: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Unlock a user by setting a password. It may be the old one."""
-    return _carried(session, wish, reach, lambda cluster, access: _users(session).plan_unlock(cluster, access, name))
+    return _carried(session, options, reach, lambda cluster, access: _users(session).plan_unlock(cluster, access, name))
 
 
 @verb("repair", "hsmctl -c prod user repair alice --dry-run", "hsmctl -c prod user repair alice --role crypto-user")
@@ -133,11 +135,11 @@ def unlock_user(session: Session, name: str, reach: AdminOptions, wish: ChangeOp
 @click.option("--role", type=_ROLES, help="Correct role. Needed if HSMs disagree about it.")
 @through()
 @changes
-def repair_user(session: Session, name: str, role: str | None, reach: AdminOptions, wish: ChangeOptions) -> int:
+def repair_user(session: Session, name: str, role: str | None, reach: AdminOptions, options: ChangeOptions) -> int:
     """Repair a user who is missing, locked or different on some HSMs. CloudHSM does not do this by itself."""
     wanted = Role(role) if role else None
     return _carried(
-        session, wish, reach, lambda cluster, access: _users(session).plan_repair(cluster, access, name, wanted)
+        session, options, reach, lambda cluster, access: _users(session).plan_repair(cluster, access, name, wanted)
     )
 
 
@@ -145,12 +147,14 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
 @click.argument("name")
 @through()
 @changes
-def replicate_user(session: Session, name: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def replicate_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Create a user on the HSMs that lack it. Nothing changes on the other HSMs.
 
     Enter the user's current password: another one would give the same user name two passwords.
     """
-    return _carried(session, wish, reach, lambda cluster, access: _users(session).plan_replicate(cluster, access, name))
+    return _carried(
+        session, options, reach, lambda cluster, access: _users(session).plan_replicate(cluster, access, name)
+    )
 
 
 @verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem")
@@ -158,10 +162,10 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, wish: Chang
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @through()
 @changes
-def enrol(session: Session, name: str, key: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Enable MFA for a user. The key signs one token for each HSM, now and at every login."""
     return _carried(
-        session, wish, reach, lambda cluster, access: _users(session).plan_enrol(cluster, access, name, key)
+        session, options, reach, lambda cluster, access: _users(session).plan_enrol(cluster, access, name, key)
     )
 
 
@@ -169,9 +173,11 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, wish: Chan
 @click.argument("name")
 @through()
 @changes
-def disenrol(session: Session, name: str, reach: AdminOptions, wish: ChangeOptions) -> int:
+def disenrol(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Disable MFA for a user. This sets a new password and ends the user's registration as an approver."""
-    return _carried(session, wish, reach, lambda cluster, access: _users(session).plan_disenrol(cluster, access, name))
+    return _carried(
+        session, options, reach, lambda cluster, access: _users(session).plan_disenrol(cluster, access, name)
+    )
 
 
 noun = Noun(
@@ -187,10 +193,10 @@ def _users(session: Session) -> UserService:
 
 
 def _carried(
-    session: Session, wish: ChangeOptions, reach: AdminOptions, make: Callable[[Cluster, AdminAccess], Plan]
+    session: Session, options: ChangeOptions, reach: AdminOptions, make: Callable[[Cluster, AdminAccess], Plan]
 ) -> int:
     """Plan a change, run it and return the exit code."""
-    return run_change(session, wish, lambda: make(*reach.found(session)))
+    return run_change(session, options, lambda: make(*reach.found(session)))
 
 
 def document(found: Users) -> UserList:

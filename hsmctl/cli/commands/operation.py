@@ -89,17 +89,17 @@ def show_operation(session: Session, operation: str) -> int:
 @verb("resume", "hsmctl operation resume 01KAT3", "hsmctl operation resume 01KAT3 --confirm r5t6y2")
 @click.argument("operation")
 @changes
-def resume(session: Session, operation: str, wish: ChangeOptions) -> int:
+def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     """Resume an interrupted operation; completed steps are not repeated, uncertain steps are checked first."""
-    begin(session, wish)
+    begin(session, options)
     facade = session.hsmctl
     found = facade.operations.open_one(operation)
-    if wish.dry_run:
+    if options.dry_run:
         return session.show(PLAN, plan_document(found.plan), region=found.plan.region)
     for line in _step_lines(_shown(found, None)):
         session.out.say(line)
     if found.destructive:
-        confirm(found.plan.title, found.confirmation, wish.confirm)
+        confirm(found.plan.title, found.confirmation, options.confirm)
     playbook = facade.playbook(found.plan.noun)
     finished = run_with_progress(session, facade.operations.resume(found.operation_id, playbook, confirmed=True))
     return session.show(CHANGE, change_document(finished, found.plan), region=found.plan.region)

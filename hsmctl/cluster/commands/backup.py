@@ -63,46 +63,46 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
 @click.argument("backup")
 @click.option("--to", "target", metavar="REGION", required=True, help="Region to copy it to.")
 @changes
-def copy_backup(session: Session, backup: str, target: str, wish: ChangeOptions) -> int:
+def copy_backup(session: Session, backup: str, target: str, options: ChangeOptions) -> int:
     """Copy a backup to another region and wait until the copy is READY."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_copy(service.show(backup), target))
+    return run_change(session, options, lambda: service.plan_copy(service.show(backup), target))
 
 
 @verb("delete", "hsmctl backup delete backup-q2w3e4r5t6y --confirm 4r5t6y")
 @click.argument("backup")
 @changes
-def delete_backup(session: Session, backup: str, wish: ChangeOptions) -> int:
+def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Delete a backup that is no longer needed. It can be restored for 7 days."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_delete(service.show(backup)))
+    return run_change(session, options, lambda: service.plan_delete(service.show(backup)))
 
 
 @verb("restore", "hsmctl backup restore backup-q2w3e4r5t6y")
 @click.argument("backup")
 @changes
-def restore_backup(session: Session, backup: str, wish: ChangeOptions) -> int:
+def restore_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Cancel the deletion of a backup. To restore a cluster: `cluster create --from-backup`."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_restore(service.show(backup)))
+    return run_change(session, options, lambda: service.plan_restore(service.show(backup)))
 
 
 @verb("retain", "hsmctl backup retain backup-q2w3e4r5t6y")
 @click.argument("backup")
 @changes
-def retain_backup(session: Session, backup: str, wish: ChangeOptions) -> int:
+def retain_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Keep a backup forever. The cluster's retention policy does not delete it."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_retain(service.show(backup), for_ever=True))
+    return run_change(session, options, lambda: service.plan_retain(service.show(backup), for_ever=True))
 
 
 @verb("release", "hsmctl backup release backup-q2w3e4r5t6y")
 @click.argument("backup")
 @changes
-def release_backup(session: Session, backup: str, wish: ChangeOptions) -> int:
+def release_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Let the cluster's retention policy delete a backup again."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_retain(service.show(backup), for_ever=False))
+    return run_change(session, options, lambda: service.plan_retain(service.show(backup), for_ever=False))
 
 
 @verb("share", "hsmctl backup share backup-q2w3e4r5t6y --with 111122223333")
@@ -111,10 +111,10 @@ def release_backup(session: Session, backup: str, wish: ChangeOptions) -> int:
     "--with", "accounts", metavar="ACCOUNT", multiple=True, required=True, help="Account id; can be repeated."
 )
 @changes
-def share_backup(session: Session, backup: str, accounts: tuple[str, ...], wish: ChangeOptions) -> int:
+def share_backup(session: Session, backup: str, accounts: tuple[str, ...], options: ChangeOptions) -> int:
     """Share a backup with other accounts, so that they can restore it."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_share(service.show(backup), accounts))
+    return run_change(session, options, lambda: service.plan_share(service.show(backup), accounts))
 
 
 @verb("unshare", "hsmctl backup unshare backup-q2w3e4r5t6y --with 111122223333")
@@ -123,10 +123,10 @@ def share_backup(session: Session, backup: str, accounts: tuple[str, ...], wish:
     "--with", "accounts", metavar="ACCOUNT", multiple=True, help="Account id; can be repeated. Default: all accounts."
 )
 @changes
-def unshare_backup(session: Session, backup: str, accounts: tuple[str, ...], wish: ChangeOptions) -> int:
+def unshare_backup(session: Session, backup: str, accounts: tuple[str, ...], options: ChangeOptions) -> int:
     """Stop sharing a backup. Clusters already restored from it stay."""
     service = session.hsmctl.backup
-    return run_change(session, wish, lambda: service.plan_unshare(service.show(backup), accounts))
+    return run_change(session, options, lambda: service.plan_unshare(service.show(backup), accounts))
 
 
 noun = Noun(

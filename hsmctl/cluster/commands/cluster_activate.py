@@ -28,14 +28,14 @@ from hsmctl.cli.verb import verb
     "--second-admin", "name", metavar="NAME", default="admin2", show_default=True, help="Name of the second admin."
 )
 @changes
-def activate(session: Session, cluster: str | None, first: str, second: str, name: str, wish: ChangeOptions) -> int:
+def activate(session: Session, cluster: str | None, first: str, second: str, name: str, options: ChangeOptions) -> int:
     """Activate an initialized cluster. Saves new passwords for two admins, sets them and tests both logins."""
 
     def plan() -> Plan:
         found = session.hsmctl.cluster.only(cluster)
         return session.hsmctl.activation.plan(found, first, second, name)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 verbs = (activate,)

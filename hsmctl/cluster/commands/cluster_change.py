@@ -48,7 +48,7 @@ def create(
     tags: tuple[str, ...],
     backup: str,
     waivers: Waivers,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Create a cluster without HSMs, new or from a backup. It costs nothing until you add an HSM."""
     wanted = NewCluster(
@@ -60,17 +60,17 @@ def create(
         tags=parse_tags(tags),
         backup=backup,
     )
-    return run_change(session, wish, lambda: session.hsmctl.changes.plan_create(wanted, waivers))
+    return run_change(session, options, lambda: session.hsmctl.changes.plan_create(wanted, waivers))
 
 
 @verb("delete", "hsmctl cluster delete cluster-a2b3c4d5e6f --confirm 3d4e5f", "hsmctl cluster delete --dry-run")
 @click.argument("cluster", required=False)
 @override_options("--allow-no-backup")
 @changes
-def delete(session: Session, cluster: str | None, waivers: Waivers, wish: ChangeOptions) -> int:
+def delete(session: Session, cluster: str | None, waivers: Waivers, options: ChangeOptions) -> int:
     """Delete a cluster that has no HSMs. Its backups stay."""
     return run_change(
-        session, wish, lambda: session.hsmctl.changes.plan_delete(session.hsmctl.cluster.only(cluster), waivers)
+        session, options, lambda: session.hsmctl.changes.plan_delete(session.hsmctl.cluster.only(cluster), waivers)
     )
 
 
@@ -102,10 +102,12 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
 @click.argument("cluster")
 @click.argument("tags", nargs=-1, required=True, metavar="NAME=VALUE...")
 @changes
-def tag(session: Session, cluster: str, tags: tuple[str, ...], wish: ChangeOptions) -> int:
+def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOptions) -> int:
     """Set tags of a cluster."""
     return run_change(
-        session, wish, lambda: session.hsmctl.changes.plan_tag(session.hsmctl.cluster.only(cluster), parse_tags(tags))
+        session,
+        options,
+        lambda: session.hsmctl.changes.plan_tag(session.hsmctl.cluster.only(cluster), parse_tags(tags)),
     )
 
 
@@ -113,10 +115,10 @@ def tag(session: Session, cluster: str, tags: tuple[str, ...], wish: ChangeOptio
 @click.argument("cluster")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @changes
-def untag(session: Session, cluster: str, names: tuple[str, ...], wish: ChangeOptions) -> int:
+def untag(session: Session, cluster: str, names: tuple[str, ...], options: ChangeOptions) -> int:
     """Remove tags from a cluster."""
     return run_change(
-        session, wish, lambda: session.hsmctl.changes.plan_untag(session.hsmctl.cluster.only(cluster), names)
+        session, options, lambda: session.hsmctl.changes.plan_untag(session.hsmctl.cluster.only(cluster), names)
     )
 
 
@@ -136,7 +138,7 @@ def modify(
     retention: int | None,
     hsm_type: str | None,
     waivers: Waivers,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Change the backup retention or the HSM type of a cluster."""
     if (retention is None) == (hsm_type is None):
@@ -148,7 +150,7 @@ def modify(
             return session.hsmctl.changes.plan_retention(found, retention)
         return session.hsmctl.changes.plan_migrate(found, hsm_type or "", waivers)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 verbs = (create, delete, wait, tag, untag, modify)

@@ -62,13 +62,13 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
 
 def _certificates(session: Session, cluster: Cluster) -> tuple[tuple[ClusterCertificateRow, ...], tuple[str, ...]]:
     """The cluster's certificates, and warnings about those that could not be read."""
-    papers, rows, unread = session.hsmctl.ceremony.papers, [], []
+    certificate_checker, rows, unread = session.hsmctl.ceremony.certificate_checker, [], []
     for field, what in _PAPERS.items():
         text = getattr(cluster.certificates, field)
         if not text:
             continue
         try:
-            told = papers.describe(text)
+            told = certificate_checker.describe(text)
         except HsmctlError as error:
             unread.append(f"{what} certificate not read: {error}")
             continue

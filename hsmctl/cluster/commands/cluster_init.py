@@ -101,11 +101,13 @@ def _identity_options(function: Callable[..., int]) -> Callable[..., int]:
 @authority_options
 @changes
 def run(
-    session: Session, cluster: str | None, identity: dict[str, str], authority: dict[str, str], wish: ChangeOptions
+    session: Session, cluster: str | None, identity: dict[str, str], authority: dict[str, str], options: ChangeOptions
 ) -> int:
     """Run all steps of the initialization. Adds an HSM, verifies its hardware, signs its CSR and submits it to AWS."""
     return run_change(
-        session, wish, lambda: session.hsmctl.ceremony.plan(session.hsmctl.cluster.only(cluster), authority, identity)
+        session,
+        options,
+        lambda: session.hsmctl.ceremony.plan(session.hsmctl.cluster.only(cluster), authority, identity),
     )
 
 
@@ -162,9 +164,11 @@ def sign(session: Session, cluster: str | None, authority: dict[str, str], break
 @verb("submit", "hsmctl cluster init submit --confirm 3d4e5f", "hsmctl cluster init submit --dry-run")
 @click.argument("cluster", required=False)
 @changes
-def submit(session: Session, cluster: str | None, wish: ChangeOptions) -> int:
+def submit(session: Session, cluster: str | None, options: ChangeOptions) -> int:
     """Send the signed certificate and the trust anchor to AWS. Neither can be changed later."""
-    return run_change(session, wish, lambda: session.hsmctl.ceremony.plan_submit(session.hsmctl.cluster.only(cluster)))
+    return run_change(
+        session, options, lambda: session.hsmctl.ceremony.plan_submit(session.hsmctl.cluster.only(cluster))
+    )
 
 
 @verb("status", "hsmctl cluster init status", "hsmctl cluster init status -o nagios", checks=True)

@@ -173,8 +173,8 @@ def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
         ]
     )
     hsms = ["", *hsm_output.hsm_table(cluster.hsms, page)] if cluster.hsms else []
-    papers = ["", *_certificate_table(cluster.certificates, page)] if cluster.certificates else []
-    return [*told, *hsms, *papers]
+    certificates = ["", *_certificate_table(cluster.certificates, page)] if cluster.certificates else []
+    return [*told, *hsms, *certificates]
 
 
 def _backup_words(cluster: ClusterDetails, page: Page) -> str:

@@ -25,7 +25,7 @@ from hsmctl.cluster.safety_checks import Waivers
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-degraded", "--allow-old-backup")
 @changes
 def scale(
-    session: Session, cluster: str | None, total: int | None, each: int | None, waivers: Waivers, wish: ChangeOptions
+    session: Session, cluster: str | None, total: int | None, each: int | None, waivers: Waivers, options: ChangeOptions
 ) -> int:
     """Scale a cluster to a number of HSMs. Missing HSMs are added before the surplus is removed."""
 
@@ -33,7 +33,7 @@ def scale(
         found = session.hsmctl.cluster.only(cluster)
         return session.hsmctl.hsm.plan_scale(found, wanted_counts(found, total, each), waivers)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 verbs = (scale,)

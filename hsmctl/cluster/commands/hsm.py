@@ -45,7 +45,7 @@ def add_hsms(
     zones: tuple[str, ...],
     count: int | None,
     waivers: Waivers,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Add HSMs to a cluster and wait until they are ACTIVE."""
     if zones and count:
@@ -55,7 +55,7 @@ def add_hsms(
         found = session.hsmctl.cluster.only(cluster)
         return session.hsmctl.hsm.plan_add(found, zones or emptiest_zones(found, count or 1), waivers)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb(
@@ -68,12 +68,12 @@ def add_hsms(
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-old-backup")
 @changes
 def remove_hsms(
-    session: Session, hsms: tuple[str, ...], cluster: str | None, waivers: Waivers, wish: ChangeOptions
+    session: Session, hsms: tuple[str, ...], cluster: str | None, waivers: Waivers, options: ChangeOptions
 ) -> int:
     """Delete HSMs, given by id or IP address, after safety checks."""
     return run_change(
         session,
-        wish,
+        options,
         lambda: session.hsmctl.hsm.plan_remove(session.hsmctl.cluster.only(cluster), hsms, waivers),
     )
 
@@ -91,7 +91,7 @@ def remove_hsms(
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-degraded")
 @changes
 def replace_hsm(
-    session: Session, hsm: str, cluster: str | None, waivers: Waivers, wish: ChangeOptions, *, keep_ip: bool
+    session: Session, hsm: str, cluster: str | None, waivers: Waivers, options: ChangeOptions, *, keep_ip: bool
 ) -> int:
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
 
@@ -99,7 +99,7 @@ def replace_hsm(
         found = session.hsmctl.cluster.only(cluster)
         return session.hsmctl.hsm.plan_replace(found, hsm, waivers, keep_ip=keep_ip)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m")

@@ -14,7 +14,7 @@ from hsmctl.base.ports import Clock
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_file import read_bytes
-from hsmctl.cluster.ports import Authority
+from hsmctl.cluster.initialization_ports import Authority
 
 Named = Mapping[str, str]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.file_errors import explained
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
-from hsmctl.cluster.ports import PasswordStorage
+from hsmctl.cluster.initialization_ports import PasswordStorage
 
 
 def sink(word: str) -> PasswordStorage:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.aws.metric_values import KeyStore, Samples
+from hsmctl.aws.metric_values import KeyStore
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.change.rules.hold import Hold
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -86,7 +86,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
         way_out=f"hsmctl sync hold release {cluster_id} --reason TEXT",
     )
     if isinstance(hold, Failed):
-        return _unknown(base, hold)
+        return unreadable(base, hold)
     if hold.value is None:
         return replace(base, holds=True, why="no hold is recorded")
     return replace(base, why=f"{hold.value.set_by} since {hold.value.set_at:%Y-%m-%d %H:%M}: {hold.value.reason}")
@@ -104,7 +104,7 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
         way_out="keep two ACTIVE HSMs in two zones, or delete the key store",
     )
     if isinstance(stores, Failed):
-        unread = _unknown(base, stores)
+        unread = unreadable(base, stores)
         return replace(unread, way_out="allow kms:DescribeCustomKeyStores in IAM: hsmctl iam policy scaler")
     linked = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
     named = ", ".join(f"{store.name} is linked and {store.state}" for store in linked)
@@ -112,58 +112,6 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     if not linked or harmless or (sum(left.values()) >= 2 and len(left) >= 2):
         return replace(base, holds=True, why=named or "no key store is linked")
     return replace(base, why=f"{named}; {sum(left.values())} ACTIVE in {len(left)} zones would remain")
-
-
-def equal_counts(active: Collection[str], samples: Outcome[Samples], span: timedelta) -> Precondition:
-    """All ACTIVE HSMs reported the same number of token keys during `span`."""
-    base = Precondition(
-        key=SafetyCheck.COUNTS,
-        what="all ACTIVE HSMs hold the same number of token keys",
-        problem="the HSMs hold different numbers of token keys",
-        holds=False,
-        grade=Grade.INFERRED,
-        way_out="wait until CloudHSM has copied the keys (hsmctl sync check), or --allow-unequal REASON",
-        waiver="--allow-unequal",
-    )
-    if len(active) < 2:
-        return replace(base, holds=True, why="there is only one HSM")
-    if isinstance(samples, Failed):
-        return _unknown(base, samples)
-    return _compared(base, active, samples.value, span)
-
-
-def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -> Precondition:
-    """No removed HSM holds more token keys than the remaining ones: it would hold the last copy of some keys.
-
-    This can be waived only if the keys could not be counted, never if the counts show a last copy.
-    """
-    base = Precondition(
-        key=SafetyCheck.RICHEST,
-        what="no removed HSM holds more token keys than the remaining ones",
-        problem="an HSM to be removed holds more token keys than the remaining ones",
-        holds=False,
-        grade=Grade.INFERRED,
-        inputs=leaving.inputs,
-        way_out="remove another HSM first: hsmctl hsm list",
-    )
-    stays = remaining_hsms(cluster, leaving.hsm_ids)
-    if not stays:
-        return replace(base, holds=True, why="no HSM remains")
-    uncounted = replace(base, waiver="--allow-unequal")
-    if isinstance(samples, Failed):
-        return _unknown(uncounted, samples)
-    last = {name: values[-1].value for name, values in samples.value.items() if values}
-    goes = sorted(
-        hsm.hsm_id for hsm in existing_hsms(cluster) if hsm.hsm_id in leaving.hsm_ids and not hsm.creation_failed
-    )
-    if not goes:
-        return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
-    unseen = [name for name in (*goes, *stays) if name not in last]
-    if unseen:
-        return replace(uncounted, unknown=True, why=f"unknown: CloudWatch has no key count of {', '.join(unseen)}")
-    most = max(last[name] for name in stays)
-    richer = [f"{name} holds {last[name]:.0f}" for name in goes if last[name] > most]
-    return replace(base, holds=not richer, why=f"{', '.join(richer)}, the others {most:.0f}" if richer else "")
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
@@ -191,7 +139,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         problem="the remaining HSMs would be in one zone",
         holds=after >= min(2, before) or after == 0,
         inputs=leaving.inputs,
-        why=f"in {after} of {before} zones",
+        why=f"in {after} of {max(before, after)} zones",
         way_out="--allow-single-az REASON",
         waiver="--allow-single-az",
     )
@@ -209,7 +157,7 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         waiver="--allow-old-backup",
     )
     if isinstance(backups, Failed):
-        return _unknown(base, backups)
+        return unreadable(base, backups)
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None or newest.created is None:
         return replace(base, why="the cluster has no READY backup")
@@ -224,11 +172,11 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
         what="a READY backup of the cluster exists",
         problem="the cluster has no READY backup",
         holds=False,
-        way_out="--allow-no-backup REASON, if its keys can be lost for ever",
+        way_out="--allow-no-backup REASON, if its keys can be lost forever",
         waiver="--allow-no-backup",
     )
     if isinstance(backups, Failed):
-        return _unknown(base, backups)
+        return unreadable(base, backups)
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None:
         return replace(base, why="all its keys would be lost")
@@ -244,7 +192,7 @@ def ca_located(found: Outcome[str]) -> Precondition:
         grade=Grade.PROVED,
         way_out="set customer_ca in the context to its file: clients of a restored cluster need it",
     )
-    return _unknown(base, found) if isinstance(found, Failed) else replace(base, holds=True, why=found.value)
+    return unreadable(base, found) if isinstance(found, Failed) else replace(base, holds=True, why=found.value)
 
 
 def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str]]) -> Precondition:
@@ -253,7 +201,7 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
     sick = [f"{hsm.hsm_id} is degraded" for hsm in stays if hsm.state is HsmState.DEGRADED]
     base = Precondition(
         key=SafetyCheck.HEALTHY,
-        what="no HSM is degraded or unhealthy",
+        what=f"no {'remaining ' if leaving.hsm_ids else ''}HSM is degraded or unhealthy",
         problem="an HSM is degraded or unhealthy",
         holds=not sick,
         inputs=leaving.inputs,
@@ -291,25 +239,6 @@ def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
     return tuple(hsm for hsm in cluster.hsms if hsm.state not in leaving and zone in (None, hsm.zone))
 
 
-def _compared(base: Precondition, active: Collection[str], samples: Samples, span: timedelta) -> Precondition:
-    unseen = sorted(name for name in active if not samples.get(name))
-    if unseen:
-        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count of {', '.join(unseen)}")
-    moments: dict[datetime, set[float]] = {}
-    for name in active:
-        for sample in samples[name]:
-            moments.setdefault(sample.at, set()).add(sample.value)
-    apart = max((at for at, values in moments.items() if len(values) > 1), default=None)
-    last = {name: samples[name][-1].value for name in sorted(active)}
-    if apart is None and len(set(last.values())) == 1:
-        return replace(base, holds=True, why=f"{next(iter(last.values())):.0f} each, for {_minutes(span)}")
-    counts = ", ".join(f"{name} {count:.0f}" for name, count in last.items())
-    return replace(base, why=f"the counts differed within the last {_minutes(span)}: {counts}")
-
-
-def _minutes(span: timedelta) -> str:
-    return f"{span.total_seconds() / 60:.0f} min"
-
-
-def _unknown(base: Precondition, failed: Failed) -> Precondition:
+def unreadable(base: Precondition, failed: Failed) -> Precondition:
+    """The check with the result unknown, because its data could not be read."""
     return replace(base, holds=False, unknown=True, why=f"unknown: {failed.error}")

@@ -30,10 +30,10 @@ class IntegrationPlanShown:
 @verb("plan", "hsmctl integration plan web --product nginx --server-name a.test --generate ec --self-signed")
 @with_integration_options
 @time_limited("2m")
-def plan(session: Session, options: IntegrationOptions) -> int:
+def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
-    planned = session.hsmctl.integration.plans.apply(options)
+    planned = session.hsmctl.integration.plans.apply(wanted)
     made = session.hsmctl.operations.hindered(planned.plan)
     document = IntegrationPlanShown(plan=plan_document(made), files=planned.differences)
     return session.show(PLAN, document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK)
@@ -48,22 +48,22 @@ def plan(session: Session, options: IntegrationOptions) -> int:
 )
 @with_integration_options
 @changes
-def apply(session: Session, options: IntegrationOptions, wish: ChangeOptions) -> int:
+def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) -> int:
     """Set up a server or program to use keys of the HSM, or change or repair its set-up.
 
     Options that are left out keep their values. The service is restarted only after the test of its configuration. If
     that test or a TLS handshake fails, the earlier files are put back.
     """
-    return run_change(session, wish, lambda: session.hsmctl.integration.plans.apply(options).plan)
+    return run_change(session, options, lambda: session.hsmctl.integration.plans.apply(wanted).plan)
 
 
 @verb("remove", "hsmctl integration remove web --dry-run", "hsmctl integration remove web --host app1")
 @click.argument("name")
 @host_option
 @changes
-def remove(session: Session, name: str, host: str, wish: ChangeOptions) -> int:
+def remove(session: Session, name: str, host: str, options: ChangeOptions) -> int:
     """Remove everything that `integration apply` wrote on a host. The keys stay on the HSM."""
-    return run_change(session, wish, lambda: session.hsmctl.integration.plans.remove(name, host))
+    return run_change(session, options, lambda: session.hsmctl.integration.plans.remove(name, host))
 
 
 def _lines(shown: IntegrationPlanShown, _: Page) -> Iterator[str]:

@@ -84,12 +84,12 @@ _OPTIONS = (
 
 
 def with_integration_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options; the command gets them as `options`."""
+    """Add the options; the command gets them as `wanted`."""
 
     @functools.wraps(function)
     def call(session: Session, **typed: object) -> int:
         source = _source(_taken(CertificateSource, typed))
-        return function(session, options=_options(_taken(IntegrationOptions, typed), source), **typed)
+        return function(session, wanted=_options(_taken(IntegrationOptions, typed), source), **typed)
 
     for option in reversed(_OPTIONS):
         option(call)

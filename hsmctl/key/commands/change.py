@@ -47,13 +47,13 @@ def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
 @changes
 @with_token_options
 def delete_keys(
-    session: Session, choice: TokenChoice, wish: ChangeOptions, keys: tuple[str, ...], terms: str, now: str
+    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, now: str
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
     pick, names = _choose_keys(keys, terms)
     return run_change(
         session,
-        wish,
+        options,
         lambda: session.hsmctl.keys.change.plan_delete(_scope(choice, names), pick, now=now, seconds=choice.seconds),
     )
 
@@ -62,12 +62,14 @@ def delete_keys(
 @_key_selection
 @changes
 @with_token_options
-def disable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, keys: tuple[str, ...], terms: str) -> int:
+def disable_keys(
+    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
+) -> int:
     """Disable keys, so that remaining users notice before deletion. `key enable` undoes it."""
     pick, names = _choose_keys(keys, terms)
     return run_change(
         session,
-        wish,
+        options,
         lambda: session.hsmctl.keys.change.plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
@@ -76,12 +78,14 @@ def disable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, key
 @_key_selection
 @changes
 @with_token_options
-def enable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, keys: tuple[str, ...], terms: str) -> int:
+def enable_keys(
+    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
+) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
     pick, names = _choose_keys(keys, terms)
     return run_change(
         session,
-        wish,
+        options,
         lambda: session.hsmctl.keys.change.plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
@@ -92,7 +96,7 @@ def enable_keys(session: Session, choice: TokenChoice, wish: ChangeOptions, keys
 @changes
 @with_token_options
 def set_attributes(
-    session: Session, choice: TokenChoice, wish: ChangeOptions, key: str, attributes: tuple[str, ...]
+    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...]
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
     pick, names = _choose_keys((key,), "")
@@ -104,7 +108,7 @@ def set_attributes(
     wanted = {attribute.rpartition(".")[2]: value for attribute, value in told.items()}
     return run_change(
         session,
-        wish,
+        options,
         lambda: session.hsmctl.keys.change.plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
     )
 
@@ -114,13 +118,13 @@ def set_attributes(
 @click.argument("label")
 @changes
 @with_token_options
-def rename_key(session: Session, choice: TokenChoice, wish: ChangeOptions, key: str, label: str) -> int:
+def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
     name = KeyName.parse(key)
     wanted = {"label": label.encode(errors="surrogateescape")}
     return run_change(
         session,
-        wish,
+        options,
         lambda: session.hsmctl.keys.change.plan_set(
             _scope(choice, [name]), lambda keys: [_one_of_equal_keys(name, keys)], wanted, seconds=choice.seconds
         ),
@@ -140,7 +144,7 @@ def rename_key(session: Session, choice: TokenChoice, wish: ChangeOptions, key: 
 @changes
 def copy_keys(
     session: Session,
-    wish: ChangeOptions,
+    options: ChangeOptions,
     keys: tuple[str, ...],
     terms: str,
     source: str,
@@ -160,7 +164,7 @@ def copy_keys(
         account = _account(session) if here.cluster_id or there.cluster_id else ""
         return session.hsmctl.keys.copy.plan(here, there, pick, account)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb(
@@ -174,7 +178,7 @@ def copy_keys(
 @changes
 @with_token_options
 def rotate_key(
-    session: Session, choice: TokenChoice, wish: ChangeOptions, key: str, label: str, *, disable_old: bool
+    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, *, disable_old: bool
 ) -> int:
     """Create a new key to replace an old one. It has the same type, size and uses, and is checked on every HSM.
 
@@ -186,7 +190,7 @@ def rotate_key(
         scope = _scope(choice, [name])
         return session.hsmctl.keys.rotate.plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 def _choose_keys(names: Sequence[str], terms: str) -> tuple[ChooseKeys, list[KeyName]]:

@@ -52,10 +52,10 @@ def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
 @store_argument
 @_new_key_options
 @changes
-def create(session: Session, store: str | None, new: NewKmsKey, wish: ChangeOptions) -> int:
+def create(session: Session, store: str | None, new: NewKmsKey, options: ChangeOptions) -> int:
     """Create a KMS key in a key store. Its AES-256 key is generated in the cluster and stays there."""
     kms = session.hsmctl.kms
-    return run_change(session, wish, lambda: kms.keys.create(kms.checks.find(store), new))
+    return run_change(session, options, lambda: kms.keys.create(kms.checks.find(store), new))
 
 
 @verb(
@@ -78,7 +78,7 @@ def import_key(
     purpose: str | None,
     new: NewKmsKey,
     choice: TokenChoice,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Import an extractable key of an HSM into KMS. The HSM wraps it, and only KMS can unwrap it.
 
@@ -96,25 +96,25 @@ def import_key(
         found = kms.imports.source(choice.single_token(name.uri), name, choice.seconds)
         return kms.imports.into(found, target, end) if target else kms.imports.into_new(found, new, purpose, end)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 @verb("enable", "hsmctl -c prod kms key enable alias/invoices")
 @_key_argument
 @changes
-def enable(session: Session, kms_key: str, wish: ChangeOptions) -> int:
+def enable(session: Session, kms_key: str, options: ChangeOptions) -> int:
     """Enable a KMS key."""
     kms = session.hsmctl.kms
-    return run_change(session, wish, lambda: kms.keys.enable(kms.reader.find(kms_key)))
+    return run_change(session, options, lambda: kms.keys.enable(kms.reader.find(kms_key)))
 
 
 @verb("disable", "hsmctl -c prod kms key disable alias/invoices")
 @_key_argument
 @changes
-def disable(session: Session, kms_key: str, wish: ChangeOptions) -> int:
+def disable(session: Session, kms_key: str, options: ChangeOptions) -> int:
     """Disable a KMS key. Every call with it fails until it is enabled again."""
     kms = session.hsmctl.kms
-    return run_change(session, wish, lambda: kms.keys.disable(kms.reader.find(kms_key)))
+    return run_change(session, options, lambda: kms.keys.disable(kms.reader.find(kms_key)))
 
 
 @verb("delete", "hsmctl -c prod kms key delete alias/invoices --confirm 7890ab")
@@ -123,19 +123,19 @@ def disable(session: Session, kms_key: str, wish: ChangeOptions) -> int:
 @waiver("--now")
 @waiver("--allow-recent-use")
 @changes
-def delete(session: Session, kms_key: str, days: int, wish: ChangeOptions, **why: str) -> int:
+def delete(session: Session, kms_key: str, days: int, options: ChangeOptions, **why: str) -> int:
     """Schedule the deletion of a KMS key that is disabled and has not been used for 30 days."""
     kms = session.hsmctl.kms
-    return run_waived(session, wish, why, lambda: kms.keys.delete(kms.reader.find(kms_key), days))
+    return run_waived(session, options, why, lambda: kms.keys.delete(kms.reader.find(kms_key), days))
 
 
 @verb("undelete", "hsmctl -c prod kms key undelete alias/invoices")
 @_key_argument
 @changes
-def undelete(session: Session, kms_key: str, wish: ChangeOptions) -> int:
+def undelete(session: Session, kms_key: str, options: ChangeOptions) -> int:
     """Cancel the deletion of a KMS key during its waiting period."""
     kms = session.hsmctl.kms
-    return run_change(session, wish, lambda: kms.keys.undelete(kms.reader.find(kms_key)))
+    return run_change(session, options, lambda: kms.keys.undelete(kms.reader.find(kms_key)))
 
 
 def _expiry(text: str, now: datetime) -> datetime | None:

@@ -31,10 +31,10 @@ def waiver(option: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
     return click.option(option, metavar="REASON", default="", help=_WAIVERS[option])
 
 
-def run_waived(session: Session, wish: ChangeOptions, reasons: Mapping[str, str], make: Callable[[], Plan]) -> int:
+def run_waived(session: Session, options: ChangeOptions, reasons: Mapping[str, str], make: Callable[[], Plan]) -> int:
     """Run a change with the checks waived for which a reason was typed."""
     by_option = {f"--{name.replace('_', '-')}": reason.strip() for name, reason in reasons.items()}
-    return run_change(session, wish, lambda: make().waiving(by_option))
+    return run_change(session, options, lambda: make().waiving(by_option))
 
 
 def admin_access(reach: AdminOptions, cluster_id: str) -> AdminAccess:

@@ -27,7 +27,7 @@ _ask_password = click.option(
 @waiver("--allow-failure")
 @changes
 def create(
-    session: Session, name: str, ca: str, reach: AdminOptions, wish: ChangeOptions, *, ask_password: bool, **why: str
+    session: Session, name: str, ca: str, reach: AdminOptions, options: ChangeOptions, *, ask_password: bool, **why: str
 ) -> int:
     """Create a key store on a cluster, with its user kmsuser.
 
@@ -39,7 +39,7 @@ def create(
         password = KmsPassword.ASK if ask_password else KmsPassword.NEW
         return session.hsmctl.kms.stores.create(name, cluster, admin_access(reach, cluster.cluster_id), password, ca)
 
-    return run_waived(session, wish, why, plan)
+    return run_waived(session, options, why, plan)
 
 
 @verb("connect", "hsmctl -c prod kms store connect orders")
@@ -47,20 +47,20 @@ def create(
 @client_option
 @waiver("--allow-failure")
 @changes
-def connect(session: Session, store: str | None, client: str | None, wish: ChangeOptions, **why: str) -> int:
+def connect(session: Session, store: str | None, client: str | None, options: ChangeOptions, **why: str) -> int:
     """Connect a key store to its cluster, and wait up to 30 minutes for the result."""
     kms = session.hsmctl.kms
-    return run_waived(session, wish, why, lambda: kms.stores.connect(kms.checks.find(store), client))
+    return run_waived(session, options, why, lambda: kms.stores.connect(kms.checks.find(store), client))
 
 
 @verb("disconnect", "hsmctl -c prod kms store disconnect orders --allow-outage 'change 4711'")
 @store_argument
 @waiver("--allow-outage")
 @changes
-def disconnect(session: Session, store: str | None, wish: ChangeOptions, **why: str) -> int:
+def disconnect(session: Session, store: str | None, options: ChangeOptions, **why: str) -> int:
     """Disconnect a key store. Its keys do not work until it is connected again."""
     kms = session.hsmctl.kms
-    return run_waived(session, wish, why, lambda: kms.stores.disconnect(kms.checks.find(store)))
+    return run_waived(session, options, why, lambda: kms.stores.disconnect(kms.checks.find(store)))
 
 
 @verb(
@@ -84,7 +84,7 @@ def repair(
     store: str | None,
     to_cluster: str | None,
     reach: AdminOptions,
-    wish: ChangeOptions,
+    options: ChangeOptions,
     *,
     new_password: bool,
     ask_password: bool,
@@ -105,16 +105,16 @@ def repair(
         to = facade.cluster.show(session.cluster_id(to_cluster)) if to_cluster else None
         return facade.kms.stores.repair(found, admin_access(reach, (to or found).cluster_id), password, to)
 
-    return run_waived(session, wish, why, plan)
+    return run_waived(session, options, why, plan)
 
 
 @verb("delete", "hsmctl -c prod kms store delete orders --confirm bcdef0")
 @click.argument("store")
 @changes
-def delete(session: Session, store: str, wish: ChangeOptions) -> int:
+def delete(session: Session, store: str, options: ChangeOptions) -> int:
     """Delete a disconnected key store that has no KMS keys. The cluster stays."""
     kms = session.hsmctl.kms
-    return run_change(session, wish, lambda: kms.stores.delete(kms.checks.find(store)))
+    return run_change(session, options, lambda: kms.stores.delete(kms.checks.find(store)))
 
 
 verbs = (create, connect, disconnect, repair, delete)

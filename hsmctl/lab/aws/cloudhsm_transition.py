@@ -102,13 +102,13 @@ def _add_certificates(context: ServiceContext, cluster: ClusterRecord, hsm: HsmR
     """Add the CSR and the certificates of its first HSM to the cluster."""
     from hsmctl.lab.aws.cluster_certificates import create_certificates
 
-    papers = create_certificates(context.pki, hsm.hsm_id, cluster.mode, context.moment)
-    cluster.hsm_key = papers.key
+    certificates = create_certificates(context.pki, hsm.hsm_id, cluster.mode, context.moment)
+    cluster.hsm_key = certificates.key
     cluster.certificates = {
-        "ClusterCsr": papers.csr,
-        "HsmCertificate": papers.hsm_certificate,
-        "AwsHardwareCertificate": papers.aws_hardware_certificate,
-        "ManufacturerHardwareCertificate": papers.manufacturer_hardware_certificate,
+        "ClusterCsr": certificates.csr,
+        "HsmCertificate": certificates.hsm_certificate,
+        "AwsHardwareCertificate": certificates.aws_hardware_certificate,
+        "ManufacturerHardwareCertificate": certificates.manufacturer_hardware_certificate,
     }
 
 

@@ -114,6 +114,6 @@ def _false_csr(context: ServiceContext, _: Members) -> Members:
     for cluster in context.region.clusters.values():
         csr = cluster.certificates.get("ClusterCsr")
         if csr and cluster.state is ClusterState.UNINITIALIZED:
-            papers = create_certificates(context.pki, next(iter(cluster.hsms)), cluster.mode, context.moment)
-            return {"true": csr, "false": papers.csr}
+            certificates = create_certificates(context.pki, next(iter(cluster.hsms)), cluster.mode, context.moment)
+            return {"true": csr, "false": certificates.csr}
     raise Conflict("no CSR to replace", "no cluster is UNINITIALIZED with an HSM", "inject it before cluster init")

@@ -49,7 +49,7 @@ def drill(
     signer: Path | None,
     client: str | None,
     subnet: str | None,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Restore a backup into a temporary cluster, compare keys and users with a manifest, and delete that cluster.
 
@@ -59,13 +59,13 @@ def drill(
     from hsmctl.recovery.drill_plans import DrillOptions
 
     def make() -> Plan:
-        options = DrillOptions(manifest=manifest, signer=signer, client=client, subnet=subnet)
-        plan = session.hsmctl.recovery.plans.plan_drill(_backup(session, cluster, backup), options)
-        if not wish.dry_run:
+        wanted = DrillOptions(manifest=manifest, signer=signer, client=client, subnet=subnet)
+        plan = session.hsmctl.recovery.plans.plan_drill(_backup(session, cluster, backup), wanted)
+        if not options.dry_run:
             session.hsmctl.recovery.login()  # no prompt may wait while an HSM costs money
         return plan
 
-    return run_change(session, wish, make, partial(_finish, session))
+    return run_change(session, options, make, partial(_finish, session))
 
 
 verbs = (drill,)

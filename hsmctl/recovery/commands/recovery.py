@@ -112,9 +112,9 @@ def manifest(
 )
 @click.argument("temporary", required=False)
 @changes
-def clean(session: Session, temporary: str | None, wish: ChangeOptions) -> int:
+def clean(session: Session, temporary: str | None, options: ChangeOptions) -> int:
     """Delete the temporary cluster of a drill that cannot be resumed, with its HSMs and backups."""
-    return run_change(session, wish, lambda: session.hsmctl.recovery.plans.plan_clean(temporary))
+    return run_change(session, options, lambda: session.hsmctl.recovery.plans.plan_clean(temporary))
 
 
 noun = Noun("recovery", "Find out whether keys come back after a disaster.", report, manifest, clean)

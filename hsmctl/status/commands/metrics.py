@@ -158,7 +158,7 @@ def write_metrics(
     written = MetricsWritten(
         file=str(out),
         series=series,
-        clusters=sum(len(place.standings) for place in found.places),
+        clusters=sum(len(place.statuses) for place in found.places),
         places_read=sum(place.read for place in found.places),
         places=len(found.places),
     )
@@ -179,13 +179,13 @@ noun = Noun(
 )
 
 
-def _service(session: Session, regions: str | None, contexts: str | None, wish: StatusOptions) -> MetricsService:
+def _service(session: Session, regions: str | None, contexts: str | None, options: StatusOptions) -> MetricsService:
     facade = session.hsmctl
     return MetricsService(
         clock=facade.clock,
-        regions=regions_of(session, regions, contexts, wish),
+        regions=regions_of(session, regions, contexts, options),
         environment=facade.context.kind,
-        seconds=wish.seconds + _GRACE,
+        seconds=options.seconds + _GRACE,
     )
 
 

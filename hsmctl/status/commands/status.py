@@ -53,10 +53,10 @@ def noun(
     Exit code 1: something is critical or a warning. 6: something is unknown. 3 or 4: nothing could be read.
     """
     left = max(1.0, deadline - session.lived())
-    wish = StatusOptions(
+    options = StatusOptions(
         ids=clusters, oldest_backup=timedelta(seconds=max_age), host=host, reach=not no_reach, seconds=left
     )
-    surveyed = read_regions(regions_of(session, regions, contexts, wish), session.unbound.clock, left + _GRACE)
+    surveyed = read_regions(regions_of(session, regions, contexts, options), session.unbound.clock, left + _GRACE)
     shown = document(surveyed, host=host)
     names = dict.fromkeys(each.region.name for each in surveyed)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
@@ -66,7 +66,9 @@ _GRACE = 0.5
 """Extra seconds to evaluate the answers that arrived in time."""
 
 
-def regions_of(session: Session, regions: str | None, contexts: str | None, wish: StatusOptions) -> list[RegionReader]:
+def regions_of(
+    session: Session, regions: str | None, contexts: str | None, options: StatusOptions
+) -> list[RegionReader]:
     """The regions to check: those named, all, or the context's own; for each context."""
     facades = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.hsmctl}
     wanted = split_names(regions)
@@ -75,5 +77,5 @@ def regions_of(session: Session, regions: str | None, contexts: str | None, wish
         for region in facade.aws.regions() if wanted == [ALL] else wanted or [""]:
             there = session.in_region(facade, region) if region else facade
             service = there.status  # made here, not in the worker thread
-            places.append(RegionReader(name, service.plane.region, partial(service.look, wish)))
+            places.append(RegionReader(name, service.plane.region, partial(service.look, options)))
     return places

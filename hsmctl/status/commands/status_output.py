@@ -137,8 +137,8 @@ def _summary(counts: Mapping[str, int], clusters: int, unread: int) -> str:
     return f"{', '.join(told) or 'no problems'} on {counted(clusters, 'cluster')}"
 
 
-def _row(region: RegionReader, standing: ClusterStatus) -> ClusterStatusRow:
-    cluster = standing.cluster
+def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
+    cluster = status.cluster
     return ClusterStatusRow(
         cluster_id=cluster.cluster_id,
         name=cluster.tags.get("Name"),
@@ -148,9 +148,9 @@ def _row(region: RegionReader, standing: ClusterStatus) -> ClusterStatusRow:
         hsms_active=len(cluster.active_hsms),
         hsms_total=len(cluster.hsms),
         zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
-        severity=standing.severity,
-        why=standing.findings[0].says,
-        findings=tuple(map(_finding, standing.findings)),
+        severity=status.severity,
+        why=status.findings[0].says,
+        findings=tuple(map(_finding, status.findings)),
     )
 
 

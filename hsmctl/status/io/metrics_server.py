@@ -1,6 +1,6 @@
 """The HTTP server for metrics, with limits for clients that connect and send nothing.
 
-The server of `prometheus_client` has no limits: each connection takes a thread and waits for ever.
+The server of `prometheus_client` has no limits: each connection takes a thread and waits forever.
 """
 
 from __future__ import annotations

@@ -111,9 +111,9 @@ def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Itera
     )
 
 
-def of_certificates(papers: Sequence[CertificateExpiry], now: datetime) -> Iterator[StatusFinding]:
+def of_certificates(expiries: Sequence[CertificateExpiry], now: datetime) -> Iterator[StatusFinding]:
     """Certificates that have expired, or expire soon."""
-    for paper in papers:
+    for paper in expiries:
         left = paper.expires - now
         if left > EXPIRES_SOON:
             continue
@@ -128,8 +128,8 @@ def of_certificates(papers: Sequence[CertificateExpiry], now: datetime) -> Itera
             figure=left.total_seconds(),
             time=paper.expires,
         )
-    good = [paper for paper in papers if paper.expires - now > EXPIRES_SOON]
-    if good and len(good) == len(papers):
+    good = [paper for paper in expiries if paper.expires - now > EXPIRES_SOON]
+    if good and len(good) == len(expiries):
         first = min(good, key=lambda paper: paper.expires)
         says = f"of {len(good)} certificates, the {first.what} certificate expires first, on {first.expires:%Y-%m-%d}"
         yield StatusFinding(

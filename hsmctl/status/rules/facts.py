@@ -58,7 +58,7 @@ class Facts:
     last_check: Outcome[LastCheck | None] | None = None
     stores: Outcome[Sequence[KeyStore]] | None = None
     backups: Outcome[Sequence[Backup]] | None = None
-    papers: Outcome[Sequence[CertificateExpiry]] | None = None
+    expiries: Outcome[Sequence[CertificateExpiry]] | None = None
     reach: Outcome[ClientReach] | None = None
     hold: Outcome[Hold | None] | None = None
     open_operations: Outcome[Sequence[str]] | None = None

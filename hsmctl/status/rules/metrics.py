@@ -57,7 +57,7 @@ class RegionMetrics:
 
     labels: Mapping[str, str]
     """context, region and environment."""
-    standings: Sequence[ClusterStatus] = ()
+    statuses: Sequence[ClusterStatus] = ()
     read: bool = True
     """Whether its clusters could be listed."""
 
@@ -116,9 +116,9 @@ def _family(name: str, says: str, samples: Iterable[tuple[Mapping[str, str], flo
 def _clusters(places: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], ClusterStatus]]:
     """Each cluster with its labels."""
     for place in places:
-        for standing in place.standings:
-            name = printable(standing.cluster.tags.get("Name", ""))
-            yield {**place.labels, "cluster": standing.cluster.cluster_id, "name": name}, standing
+        for status in place.statuses:
+            name = printable(status.cluster.tags.get("Name", ""))
+            yield {**place.labels, "cluster": status.cluster.cluster_id, "name": name}, status
 
 
 def _read(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
@@ -127,26 +127,26 @@ def _read(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], 
 
 
 def _levels(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, standing in _clusters(places):
-        yield labels, LEVELS[standing.severity]
+    for labels, status in _clusters(places):
+        yield labels, LEVELS[status.severity]
 
 
 def _not_asked(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, standing in _clusters(places):
-        for subject in standing.not_asked:
+    for labels, status in _clusters(places):
+        for subject in status.not_asked:
             yield {**labels, "subject": subject}, 1
 
 
 def _hsms(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, standing in _clusters(places):
-        states = [str(hsm.state) for hsm in standing.cluster.hsms]
+    for labels, status in _clusters(places):
+        states = [str(hsm.state) for hsm in status.cluster.hsms]
         for state in sorted({"active", *states}):
             yield {**labels, "state": state}, states.count(state)
 
 
 def _findings(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, standing in _clusters(places):
-        for each in standing.findings:
+    for labels, status in _clusters(places):
+        for each in status.findings:
             about = {"topic": str(each.topic), "about": each.about, "grade": str(each.grade or "")}
             yield {**labels, **about}, LEVELS[each.severity]
 
@@ -159,15 +159,15 @@ def _causes(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str]
 
 
 def _figures(places: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, standing in _clusters(places):
-        for each in standing.findings:
+    for labels, status in _clusters(places):
+        for each in status.findings:
             if each.topic is topic and each.figure is not None:
                 yield {**labels, **_about(each)}, each.figure
 
 
 def _times(places: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[tuple[Mapping[str, str], float]]:
-    for labels, standing in _clusters(places):
-        for each in standing.findings:
+    for labels, status in _clusters(places):
+        for each in status.findings:
             if each.topic is topic and each.time is not None:
                 yield labels, each.time.timestamp()
 

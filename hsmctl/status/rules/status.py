@@ -82,7 +82,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
             StatusTopic.BACKUP, "backups", facts.backups, lambda seen: of_backup(facts, seen, oldest_backup)
         ),
         *_findings_from(
-            StatusTopic.CERTIFICATE, "certificates", facts.papers, lambda seen: of_certificates(seen, facts.at)
+            StatusTopic.CERTIFICATE, "certificates", facts.expiries, lambda seen: of_certificates(seen, facts.at)
         ),
         *_findings_from(StatusTopic.REACH, "reach", facts.reach, of_reach),
         *_findings_from(
@@ -102,18 +102,18 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
     )
 
 
-def worst_first(standings: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
+def worst_first(statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
     """Sort clusters, worst first."""
     order = list(StatusSeverity)
-    return tuple(sorted(standings, key=lambda each: (order.index(each.severity), each.cluster.cluster_id)))
+    return tuple(sorted(statuses, key=lambda each: (order.index(each.severity), each.cluster.cluster_id)))
 
 
-def exit_code(standings: Sequence[ClusterStatus], failed: Sequence[HsmctlError]) -> ExitCode:
+def exit_code(statuses: Sequence[ClusterStatus], failed: Sequence[HsmctlError]) -> ExitCode:
     """Exit code: NO before PARTIAL before UNKNOWN; `failed` has the errors of regions that could not be read."""
-    severities = {each.severity for each in (finding for one in standings for finding in one.findings)}
+    severities = {each.severity for each in (finding for one in statuses for finding in one.findings)}
     if severities & {StatusSeverity.CRITICAL, StatusSeverity.WARNING}:
         return ExitCode.NO
-    if not standings and failed:
+    if not statuses and failed:
         return ExitCode.DENIED if all(isinstance(error, Denied) for error in failed) else ExitCode.UNKNOWN
     return ExitCode.PARTIAL if failed or StatusSeverity.UNKNOWN in severities else ExitCode.OK
 

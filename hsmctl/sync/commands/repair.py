@@ -32,7 +32,7 @@ def repair_key(
     unshare: str | None,
     cluster: str | None,
     client: str | None,
-    wish: ChangeOptions,
+    options: ChangeOptions,
 ) -> int:
     """Repair a key whose attributes or sharing differ between HSMs.
 
@@ -58,7 +58,7 @@ def repair_key(
             return repair.plan_attribute(found, way, key, name, value)
         return repair.plan_sharing(found, way, key, share or unshare or "", shared=share is not None)
 
-    return run_change(session, wish, plan)
+    return run_change(session, options, plan)
 
 
 verbs = (repair_key,)

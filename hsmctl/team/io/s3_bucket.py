@@ -13,7 +13,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.ports import Clock
 from hsmctl.base.state_url import StateUrl
-from hsmctl.team.ports import LARGEST_OBJECT, StoredObject
+from hsmctl.team.ports import LARGEST_OBJECT, BucketObject
 
 _ANOTHER_WRITER = ("PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey")
 _EVERYBODY = ("/global/AllUsers", "/global/AuthenticatedUsers")
@@ -46,7 +46,7 @@ class S3Bucket:
                 return found
             start = {"ContinuationToken": page["NextContinuationToken"]}
 
-    def get(self, key: str) -> StoredObject | None:
+    def get(self, key: str) -> BucketObject | None:
         """The object; None if there is none. One that is too large is empty, so that it counts as damaged."""
         with translated("s3:GetObject"):
             answer = self._call("get_object", "NoSuchKey", Key=self._url.prefix + key)
@@ -55,7 +55,7 @@ class S3Bucket:
             with closing(answer["Body"]) as stream:
                 body = stream.read() if answer["ContentLength"] <= LARGEST_OBJECT else b""
         now = parsedate_to_datetime(answer["ResponseMetadata"]["HTTPHeaders"]["date"])
-        return StoredObject(body, answer["ETag"], now - answer["LastModified"])
+        return BucketObject(body, answer["ETag"], now - answer["LastModified"])
 
     def put(self, key: str, body: bytes, replaces: str | None) -> str | None:
         """Write an object if its ETag is `replaces`, or with None if it does not exist."""

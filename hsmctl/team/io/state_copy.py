@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.private_files import private_folder
-from hsmctl.team.ports import StoredObject
+from hsmctl.team.ports import BucketObject
 
 VERSION = 1
 _WAIT_SECONDS = 10.0
@@ -42,7 +42,7 @@ class StateCopy:
         with self._opened() as database:
             return dict(database.execute("SELECT key, version FROM objects WHERE key GLOB ?", (pattern,)))
 
-    def keep(self, objects: Mapping[str, StoredObject], instead_of: str = "") -> None:
+    def keep(self, objects: Mapping[str, BucketObject], instead_of: str = "") -> None:
         """Store objects, and forget all others whose keys match the pattern `instead_of`."""
         rows = [(key, each.version, each.body) for key, each in objects.items()]
         with self._opened() as database:
