@@ -95,6 +95,8 @@ class Session:
         """The façade for holds and earlier checks: the context's, or this machine's if it cannot be loaded."""
         try:
             return self.hsmctl
+        except Conflict:  # there is no lab, so it has no shared state either
+            return self.unbound
         except HsmctlError as error:
             self.out.say(f"a shared state is not used: {error}")
             return self.unbound
