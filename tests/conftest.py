@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import gc
+import os
 
 from hypothesis import HealthCheck, settings
 
 settings.register_profile("hsmctl", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("hsmctl")
 gc.set_threshold(50_000, 20, 20)  # thousands of tests stay in memory, which makes full collections slow
+os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated EC2, and no test starts an image
+
+SLOW_FOLDERS = ("tests/recorded/", "tests/lab/", "tests/screens/", "tests/cluster/", "tests/key/")
+
+
+def pytest_collection_modifyitems(items):
+    """Begin with the slow tests, so that all processes end at about the same time."""
+    items.sort(key=lambda item: [not item.nodeid.startswith(folder) for folder in SLOW_FOLDERS])
 
 
 def pytest_collection_finish():

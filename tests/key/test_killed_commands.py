@@ -17,6 +17,7 @@ def near(words: Sequence[str], calls: int, environ: Mapping[str, str]) -> tuple[
         return spawned(words, calls, environ)
     out, err = io.StringIO(), io.StringIO()
     with pytest.MonkeyPatch.context() as patch, redirect_stdout(out), redirect_stderr(err):
+        patch.delenv("AWS_ENDPOINT_URL", raising=False)
         for name, value in environ.items():
             patch.setenv(name, value)
         code = main(0, list(words))
