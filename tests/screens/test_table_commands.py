@@ -91,10 +91,11 @@ async def test_the_screen_is_saved_as_a_picture(tmp_path: Path) -> None:
         assert "ACTIVE" in (tmp_path / "fleet.svg").read_text()
 
 
-async def test_nothing_is_written_over_and_a_format_is_needed(tmp_path: Path) -> None:
+async def test_nothing_is_written_over_and_a_format_is_needed(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)  # short names, so that no message is wrapped
     (tmp_path / "there.csv").write_text("mine")
     async with opened() as stage:
-        await stage.enter(f"save {tmp_path}/there.csv")
+        await stage.enter("save there.csv")
         await stage.sees("the file exists")
         missing = tmp_path / "no" / "such" / "x.csv"
         await stage.enter(f"save {missing}")
@@ -102,7 +103,7 @@ async def test_nothing_is_written_over_and_a_format_is_needed(tmp_path: Path) ->
         await stage.misses("saved")
         assert not missing.parent.parent.exists()
         assert (tmp_path / "there.csv").read_text() == "mine"
-        await stage.enter(f"save {tmp_path}/x.doc")
+        await stage.enter("save x.doc")
         await stage.sees("no known ending")
 
 

@@ -32,8 +32,8 @@ from hsmctl.lab.hsm.object_file import (
     CKA_PRIVATE_EXPONENT,
     CKA_VALUE,
     Attribute,
-    BucketObject,
     Kind,
+    StoredObject,
 )
 from hsmctl.sync.rules.compared_key import Cell
 from hsmctl.sync.rules.comparison import Report
@@ -180,13 +180,13 @@ def _listed_all(made: tuple[tuple[str, int], ...], lost: Collection[str]) -> Ite
 @cache
 def _listed(name: str, numbers: tuple[int, ...]) -> Key | None:
     """An object after some changes, as an inventory lists it."""
-    stored: BucketObject | None = base()[name]
+    stored: StoredObject | None = base()[name]
     for number in numbers:
         stored = edited(stored, _KEPT[number])
     return None if stored is None else _key(stored)
 
 
-def _key(stored: BucketObject) -> Key:
+def _key(stored: StoredObject) -> Key:
     object_class = CLASSES[stored.number(CKA_CLASS) or 0]
     identity = Identity(object_class, _clear(stored, _CKA_ID), _clear(stored, CKA_LABEL))
     flags = {"extractable": CKA_EXTRACTABLE, "private": CKA_PRIVATE}
@@ -198,7 +198,7 @@ def _key(stored: BucketObject) -> Key:
     )
 
 
-def _material(stored: BucketObject, object_class: ObjectClass) -> Material | None:
+def _material(stored: StoredObject, object_class: ObjectClass) -> Material | None:
     if object_class is ObjectClass.SECRET:
         return Material(MaterialKind.CHECK_VALUE, _clear(stored, _CKA_CHECK_VALUE))
     kind = MaterialKind.PUBLIC if object_class is ObjectClass.PUBLIC else MaterialKind.MODULUS
@@ -206,12 +206,12 @@ def _material(stored: BucketObject, object_class: ObjectClass) -> Material | Non
     return Material(kind, hashlib.sha256(shown).digest()) if shown else None
 
 
-def _clear(stored: BucketObject, attribute: int) -> bytes:
+def _clear(stored: StoredObject, attribute: int) -> bytes:
     return key_value.decrypted(stored, attribute, TOKEN_KEY)
 
 
 @cache
-def base() -> Mapping[str, BucketObject]:
+def base() -> Mapping[str, StoredObject]:
     """The stored objects of three keys, the new key, and one key without faults."""
     pair = rsa.generate_private_key(65537, 2048).private_numbers()
     modulus = {CKA_MODULUS: _bytes(pair.public_numbers.n), _CKA_PUBLIC_EXPONENT: _bytes(65537)}
@@ -231,7 +231,7 @@ def base() -> Mapping[str, BucketObject]:
     }
 
 
-def _object(object_class: int, key_type: int, label: str, values: key_value.Values) -> BucketObject:
+def _object(object_class: int, key_type: int, label: str, values: key_value.Values) -> StoredObject:
     attributes = {
         CKA_CLASS: Attribute(Kind.ULONG, struct.pack(">Q", object_class)),
         CKA_KEY_TYPE: Attribute(Kind.ULONG, struct.pack(">Q", key_type)),
@@ -239,9 +239,9 @@ def _object(object_class: int, key_type: int, label: str, values: key_value.Valu
     }
     if object_class != 2:
         attributes[CKA_EXTRACTABLE] = Attribute(Kind.BOOLEAN, b"\0")
-    stored = BucketObject(1, attributes)
+    stored = StoredObject(1, attributes)
     named = {CKA_LABEL: label.encode(), _CKA_ID: label.encode(), **values}
-    return BucketObject(1, {**attributes, **key_value.stored_values(stored, named, TOKEN_KEY)})
+    return StoredObject(1, {**attributes, **key_value.stored_values(stored, named, TOKEN_KEY)})
 
 
 def _bytes(number: int) -> bytes:

@@ -162,7 +162,7 @@ def _unjudged(seen: Sequence[_Seen]) -> Iterator[Unjudged]:
         if isinstance(doubt, Doubt):
             same[rule.rule_id, doubt].append(key)
     for (rule_id, doubt), alike in sorted(same.items()):
-        yield Unjudged(rule=RULES[rule_id], doubt=doubt, keys=tuple(alike))
+        yield Unjudged(rule=RULES[rule_id], doubt=doubt, keys=tuple(sorted(alike, key=lambda key: key.identity.key_id)))
 
 
 def _private(key: Key) -> Identity | None:
