@@ -92,7 +92,7 @@ async def test_the_screen_is_saved_as_a_picture(tmp_path: Path) -> None:
 
 
 async def test_nothing_is_written_over_and_a_format_is_needed(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.chdir(tmp_path)  # short names, so that no message is wrapped
+    monkeypatch.chdir(tmp_path)
     (tmp_path / "there.csv").write_text("mine")
     async with opened() as stage:
         await stage.enter("save there.csv")

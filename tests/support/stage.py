@@ -10,6 +10,7 @@ from typing import Any
 from hsmctl.screens.app import HsmctlApp
 from textual.events import Paste
 from textual.pilot import Pilot
+from textual.widgets._toast import Toast
 from world import World
 
 from hsmctl.app import Hsmctl
@@ -33,13 +34,19 @@ class Stage:
         drawn = self.app.screen._compositor.render_update(full=True, screen_stack=self.app._background_screens)
         return "\n".join("".join(strip.text for strip in line) for line in drawn.strips)
 
+    @property
+    def messages(self) -> str:
+        """The messages on the screen, each in one line."""
+        shown = self.app.screen._compositor.visible_widgets
+        return "\n".join(str(each.render()) for each in shown if isinstance(each, Toast))
+
     def line(self, part: str) -> str:
         """The first line on the screen that has this text."""
         return next((line for line in self.text.splitlines() if part in line), "")
 
     async def sees(self, *parts: str) -> None:
-        """Wait until all these texts are on the screen."""
-        await self._until(lambda text: all(part in text for part in parts), parts)
+        """Wait until all these texts are on the screen; in a message, wherever its lines are wrapped."""
+        await self._until(lambda text: all(part in text or part in self.messages for part in parts), parts)
 
     async def sees_line(self, *parts: str) -> None:
         """Wait until one line on the screen has all these texts."""
