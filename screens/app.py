@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from signal import SIGHUP
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.gc_tuning import GcTuning
 from hsmctl.screens.places.fleet import FleetScreen
@@ -134,13 +134,15 @@ class HsmctlApp(SessionApp):
         if self._heeds:
             handle_signals(self)
 
-    def on_ready(self) -> None:
+    async def on_ready(self) -> None:
         """Start refreshing after the first frame, which a thread that asks AWS would delay.
 
         The style sheets of later screens are read now: Textual parses everything again for each late one.
         """
         self.stylesheet.read_all([PLACE_CSS, WINDOW_CSS])
-        self.stylesheet.update_nodes(self.screen.query("ToastRack"))
+        fleet = cast("FleetScreen", self.screen_stack[0])
+        self.stylesheet.update(fleet)
+        await fleet.add_panes()
         if self._heeds:
             self.gc_tuning.start(self)
             self.set_timer(1.0, self._load_screens)

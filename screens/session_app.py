@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.key_queue import KeyQueue
@@ -142,7 +143,7 @@ class SessionApp(App[None]):
 
     def look(self, *, afresh: bool = False) -> None:
         """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
-        self.run_worker(self._look(afresh=afresh), group="look")
+        self.run_worker(partial(self._look, afresh=afresh), group="look")
 
     def look_anew(self) -> None:
         """Read everything again, on all screens, because something was changed."""
@@ -153,13 +154,13 @@ class SessionApp(App[None]):
     def check(self, cluster: Cluster) -> None:
         """Compare a cluster's replicas in the background."""
         survey = self.several.of(cluster) or self.survey
-        self.run_worker(survey.check(cluster), group="check")
+        self.run_worker(partial(survey.check, cluster), group="check")
 
     def remember(self, remembered: Preferences) -> None:
         """Save these preferences."""
         self.remembered = remembered
         if not self._memory.busy:
-            self.run_worker(self._memory.follow(lambda: self.remembered), group="memory")
+            self.run_worker(partial(self._memory.follow, lambda: self.remembered), group="memory")
 
     def on_unmount(self) -> None:
         """Save what is not saved yet."""

@@ -30,6 +30,11 @@ class ClusterPlaceScreen(PlaceScreen):
         """The cluster as last seen."""
         return self.survey.estate.cluster(self._cluster.cluster_id) or self._cluster
 
+    def is_same(self, other: object) -> bool:
+        """Return whether it is the same screen of the same cluster; two clusters may have one name."""
+        same = isinstance(other, ClusterPlaceScreen) and other.cluster.cluster_id == self.cluster.cluster_id
+        return same and super().is_same(other)
+
     def body(self) -> ComposeResult:
         """The summary, the table, and the details."""
         yield self.verdict

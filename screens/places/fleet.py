@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.places import fleet_empty
 from hsmctl.screens.places.overall_place import OverallScreen
-from hsmctl.screens.places.place import Description, PlaceScreen
+from hsmctl.screens.places.place import Area, Description, PlaceScreen
 from hsmctl.screens.state.command import UiCommand, bindings, needs_initialization
 from hsmctl.screens.state.command_list import (
     CEREMONY,
@@ -30,9 +30,9 @@ from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.table import Table
+from textual import on
 from textual.app import ComposeResult
-from textual.containers import Vertical
-from textual.events import DescendantFocus
+from textual.events import DescendantFocus, ScreenResume
 from textual.geometry import Size
 
 if TYPE_CHECKING:
@@ -82,13 +82,21 @@ class FleetScreen(OverallScreen):
         return (OPEN, CEREMONY, NET, FILTER, LINE, HELP) if needs_initialization(self) else self.main_commands
 
     def body(self) -> ComposeResult:
-        """Problems and clusters, their HSMs by zone if there is room, and the details beside or below."""
-        with Vertical(id="main"):
-            yield self.calm
-            yield self.attention
-            yield self.clusters
-            yield self.lanes
-        yield self.detail
+        """The clusters, which is all that the first frame shows."""
+        yield Area(self.clusters, id="main")
+
+    async def add_panes(self) -> None:
+        """Add the problems above the clusters, the overview if there is room, and the details beside or below."""
+        if self.is_attached:  # not if a signal has ended the app meanwhile
+            main = self.query_one("#main")
+            main.mount(self.calm, self.attention, before=self.clusters)
+            main.mount(self.lanes)
+            await self.mount(self.detail, after=main)
+
+    @on(ScreenResume)
+    def _keep_first_styles(self, event: ScreenResume) -> None:
+        if not self.stack_updates:
+            event.refresh_styles = False  # they were applied a moment ago
 
     def move(self, several: SessionGroup) -> None:
         """Show other contexts or regions."""

@@ -21,6 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.known_problems import USERS
 
 
 def worst_first(clusters: Iterable[Cluster], estate: FleetState) -> list[Cluster]:
@@ -101,7 +102,9 @@ def no_problem_line(estate: FleetState) -> Spans:
     unchecked = [cluster for cluster in clusters if not estate.check(cluster).complete]
     unread = [cluster for cluster in clusters if cluster.cluster_id not in estate.statuses]
     if estate.complete:
-        return sign(Mark.REPORTED), (f" nothing needs attention in {counted(len(clusters), 'cluster')}", TextRole.GOOD)
+        words = f" nothing needs attention in {counted(len(clusters), 'cluster')}"
+        rest = "" if all(_users_read(each, estate) for each in clusters) else " · not asked: users and policies"
+        return sign(Mark.REPORTED), (words, TextRole.GOOD), (rest, TextRole.MUTED)
     if not unchecked:
         words = f" reading users, backups, network and metrics of {counted(len(unread), 'cluster')}"
         return sign(Mark.PENDING), (words, TextRole.ACCENT)
@@ -109,6 +112,12 @@ def no_problem_line(estate: FleetState) -> Spans:
         return sign(Mark.PENDING), (f" checking {counted(len(unchecked), 'cluster')}", TextRole.ACCENT)
     words = f" {counted(len(unchecked), 'cluster')} of {len(clusters)} not checked; press c to compare keys"
     return sign(Mark.UNPROVEN), (words, TextRole.MUTED)
+
+
+def _users_read(cluster: Cluster, estate: FleetState) -> bool:
+    report = estate.check(cluster).coverage
+    checked = report is not None and report.evidence.users is not None
+    return checked or USERS not in estate.statuses[cluster.cluster_id].not_asked
 
 
 def _origin_columns(several: SessionGroup) -> Sequence[TableColumn[Cluster]]:

@@ -28,7 +28,7 @@ from hsmctl.base.text_format import age, instant
 
 _CHAIN = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")
 """Fields that the table already shows, or that say nothing to an operator."""
-_INNER = ("number", "action", "before", "uptime")
+_INNER = ("number", "action", "before")
 """Fields of a step that its description already contains."""
 _AMISS = ("-refused", "-failed", "-hindered")
 """Endings of record kinds that mean a failure."""

@@ -23,9 +23,9 @@ from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import PLACE_CSS
 from textual import on
 from textual.app import ComposeResult
-from textual.containers import Container
 from textual.geometry import Size
 from textual.message import Message
+from textual.widget import Widget
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
@@ -48,6 +48,12 @@ def _fitting(size: Size) -> Iterator[str]:
     """Yield the CSS classes for this size. Textual sets them too, but only after the first drawing."""
     for length, steps in ((size.width, _WIDTHS), (size.height, _HEIGHTS)):
         yield max((least, name) for least, name in steps if length >= least)[1]
+
+
+class Area(Widget):
+    """A container that draws only its background."""
+
+    BLANK = True
 
 
 class Location(NamedTuple):
@@ -98,7 +104,7 @@ class PlaceScreen(RefreshingScreen):
 
     def is_same(self, other: object) -> bool:
         """Return whether it is the same screen of the same context and region."""
-        return isinstance(other, PlaceScreen) and (other.path, other.survey) == (self.path, self.survey)
+        return isinstance(other, type(self)) and (other.path, other.survey) == (self.path, self.survey)
 
     def describe(self, width: int) -> Description | None:  # noqa: ARG002 - for the places that have something to tell
         """Return all details of the selected item, wrapped to this width."""
@@ -130,7 +136,7 @@ class PlaceScreen(RefreshingScreen):
     def compose(self) -> ComposeResult:
         """Header, body, and key line."""
         yield self._header
-        with Container(id="body"):
+        with Area(id="body"):
             yield from self.body()
         yield self._key_line
 
@@ -165,7 +171,8 @@ class PlaceScreen(RefreshingScreen):
         elif noun == "hsm":
             self._go_to_hsm(name or self.hsm_id)
         elif name and cluster is None:
-            self.warn(f"there is no cluster {name}")
+            same = ", ".join(each.cluster_id for each in known[-1].called(name))
+            self.warn(f"several clusters are called {name}: {same}" if same else f"there is no cluster {name}")
         else:
             self.hsmctl_app.go(noun, cluster)
 

@@ -25,7 +25,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import printable
-from hsmctl.recovery.rules.finding import RecoveryFinding, unread, worst
+from hsmctl.recovery.rules.finding import RecoveryFinding, RecoveryLevel, unread, worst
 from hsmctl.recovery.rules.what_if import after, losses
 
 if TYPE_CHECKING:
@@ -143,7 +143,8 @@ class RecoveryScreen(ClusterPlaceScreen):
             self._found[part] = [RecoveryRow("", unread(part, Failed(error)))]
         self._times[part] = facade.clock.now()
         self._reading.discard(part)
-        self.rows.show([row for name in _PARTS for row in self._found.get(name, ())])
+        rows = (row for name in _PARTS for row in self._found.get(name, ()))
+        self.rows.show(sorted(rows, key=lambda row: list(RecoveryLevel).index(row.finding.level)))
         self.verdict.refresh()
         self.update_header()
 

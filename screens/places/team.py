@@ -32,6 +32,10 @@ VERIFY = form_command("verify_journal", "check the hashes of the journal", "jour
 OFFLINE = form_command("offline", "allow changes for one hour although S3 fails", "team", "offline")
 ONLINE = form_command("online", "refuse changes again while S3 fails", "team", "online", changes=False)
 _READING: tuple[Spans, ...] = ((sign(Mark.PENDING), (" reading the shared state", TextRole.ACCENT)),)
+_NOT_SHARED: tuple[Spans, ...] = (
+    (("Locks, holds and the journal are on this machine only.", TextRole.STRONG),),
+    (('To share them, set state = "s3://BUCKET/PREFIX" in the context.', TextRole.MUTED),),
+)
 _NO_LOCKS: tuple[Spans, ...] = ((("No machine holds a lock.", TextRole.STRONG),),)
 
 
@@ -88,6 +92,9 @@ class TeamScreen(PlaceScreen):
     @work(group="team", exclusive=True)
     async def read(self) -> None:
         """Read the shared state in the background."""
+        if self.survey.hsmctl.context.state is None:
+            self.locks.set_empty_text(_NOT_SHARED)
+            return
         try:
             self._status, self._error = await call(lambda: self.survey.hsmctl.team.status())
         except HsmctlError as error:

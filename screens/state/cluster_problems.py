@@ -16,6 +16,7 @@ from hsmctl.base.evidence import Failed, Grade
 from hsmctl.base.marks import CELLS, GRADES, VERDICTS, Mark
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.cluster_evidence import EvidenceKind
 
 _PROVED, _IN_SYNC = "proved", "in sync"
 """Values of enums in `hsmctl.sync`, repeated here so that the first frame need not import that module."""
@@ -129,7 +130,8 @@ def _of_cluster(cluster: Cluster) -> Iterator[Problem]:
 
 def _of_finding(finding: StatusFinding, text: str, cluster: Cluster) -> Problem:
     hsms = tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id == finding.about)
-    noun = "hsm" if hsms else _NOUNS.get(finding.topic, "cluster")
+    topic = StatusTopic.REACH if finding.brief == EvidenceKind.CONNECTION else finding.topic
+    noun = "hsm" if hsms else _NOUNS.get(topic, "cluster")
     mark, fix = SEVERITY_MARKS[finding.severity], next_step(finding, cluster)
     return Problem(mark=mark, brief=finding.brief, text=text, noun=noun, fix=fix, hsms=hsms, cluster=cluster)
 

@@ -38,10 +38,10 @@ LISTING_SECONDS = 20.0
 """Time limit for a replica to list its keys."""
 KEYS_SECONDS = 180.0
 """Time limit for listing keys, including the time to type a password."""
-STAND_SECONDS = 20.0
+STATUS_SECONDS = 20.0
 """Time limit for the status sources; those that have not answered count as unknown."""
 LAB_PACE = 5
-STAND_EVERY = 300.0
+STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
@@ -61,7 +61,7 @@ class ContextSession:
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._circumstances: Circumstances | None = None
-        self._standing = False
+        self._reading_status = False
 
     @property
     def lab(self) -> bool:
@@ -103,18 +103,18 @@ class ContextSession:
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
         now, then = self.hsmctl.clock.now(), self.estate.status_read_at
-        old = then is None or now - then >= self.interval(STAND_EVERY) or self.estate.statuses.keys() != self._known()
-        if self._standing or not (old or afresh or self._outdated("status")) or not self.estate.clusters:
+        old = then is None or now - then >= self.interval(STATUS_EVERY) or self.estate.statuses.keys() != self._known()
+        if self._reading_status or not (old or afresh or self._outdated("status")) or not self.estate.clusters:
             return
-        self._standing, self._read_in["status"] = True, self.epoch
+        self._reading_status, self._read_in["status"] = True, self.epoch
         try:
-            found = await call(partial(_stand, self.hsmctl), seconds=STAND_SECONDS + 10.0)
+            found = await call(partial(_read_status, self.hsmctl, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
             statuses = {each.cluster.cluster_id: each for each in found}
             self._know(self.estate._replace(statuses=statuses, status_error=None))
         except HsmctlError as error:
             self._know(self.estate._replace(status_error=error))
         finally:
-            self._standing = False
+            self._reading_status = False
             self._know(self.estate._replace(status_read_at=now))
         if self._outdated("status"):
             await self.refresh_status()
@@ -276,11 +276,11 @@ class ContextSession:
         self._know(self.estate._replace(checks={**self.estate.checks, cluster.cluster_id: check}))
 
 
-def _stand(hsmctl: Hsmctl) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters, on a thread."""
+def _read_status(hsmctl: Hsmctl, *, lab: bool) -> tuple[ClusterStatus, ...]:
+    """Read the status of all clusters, on a thread. In the lab it includes users, which its key check leaves out."""
     from hsmctl.status.status import StatusOptions
 
-    return hsmctl.status.look(StatusOptions(seconds=STAND_SECONDS))
+    return hsmctl.status.look(StatusOptions(seconds=STATUS_SECONDS, host=lab and bool(hsmctl.context.clients)))
 
 
 def _put(runs: tuple[RunningChange, ...], place: int, run: RunningChange) -> tuple[RunningChange, ...]:

@@ -70,6 +70,11 @@ class FleetState(NamedTuple):
         return self.checks.get(cluster.cluster_id, SyncCheck())
 
     def cluster(self, name: str) -> Cluster | None:
-        """Return the cluster with this id or Name tag."""
-        known = (cluster for cluster in self.clusters or () if name in (cluster.cluster_id, cluster.tags.get("Name")))
-        return next(known, None)
+        """Return the only cluster with this id or Name tag."""
+        found = self.called(name)
+        return found[0] if len(found) == 1 else None
+
+    def called(self, name: str) -> list[Cluster]:
+        """Return the cluster with this id, or all with this Name tag."""
+        known = {each.cluster_id: each for each in reversed(self.clusters or ())}  # two contexts may show one cluster
+        return [known[name]] if name in known else [each for each in known.values() if each.tags.get("Name") == name]

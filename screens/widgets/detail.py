@@ -165,7 +165,7 @@ def fact_lines(pairs: Iterable[tuple[str, str]], width: int = 0) -> list[Spans]:
     """Show names and their values, short ones in two columns. Without a width, nothing is wrapped."""
     given = [(name, value) for name, value in pairs if value]
     margin = max((len(name) for name, _ in given), default=0) + 2
-    half = width // 2 if width >= _TWO else 0
+    half = width // 2 if width >= _TWO and all(name for name, _ in given) else 0  # no name continues the line above
     short = [(name, value) for name, value in given if margin + len(value) + 2 <= half]
     rows = -(-len(short) // 2)
     lines = [

@@ -140,6 +140,7 @@ class CommandLine(Vertical):
         self._recalled = len(history)
         self._beginning = beginning
         self._offered: Sequence[str] = ()
+        self._skipped = 0
         self._candidates = Static("", classes="candidates", markup=False)
         self._input = Input(compact=True, select_on_focus=False)
 
@@ -200,18 +201,29 @@ class CommandLine(Vertical):
                 self.post_message(self.Entered(self, line))
             self._put(line)
 
+    def on_mouse_scroll_down(self) -> None:
+        """Show later completions."""
+        self._offer(self._input.value, self._skipped + 1)
+
+    def on_mouse_scroll_up(self) -> None:
+        """Show earlier completions."""
+        self._offer(self._input.value, self._skipped - 1)
+
     def _put(self, line: str) -> None:
         self._input.value = line
         self._input.cursor_position = len(line)
 
-    def _offer(self, line: str) -> None:
+    def _offer(self, line: str, skipped: int = 0) -> None:
         """Show what tab completes, the other matches, and what the command does."""
-        first, *rest = [candidate.rpartition(" ")[2] for candidate in self._completion.offer(line)] or [""]
+        matches = self._completion.offer(line)
+        self._skipped = max(0, min(skipped, len(matches) - 1))
+        self._offered = matches[self._skipped :]
+        first, *rest = [candidate.rpartition(" ")[2] for candidate in self._offered] or [""]
         does = self._says(line)
-        spans: list[Span] = [(first, TextRole.ACCENT), *((f"  {name}", TextRole.MUTED) for name in rest)]
+        spans: list[Span] = [(first, TextRole.MUTED if self._skipped else TextRole.ACCENT)]
+        spans += [(f"  {name}", TextRole.MUTED) for name in rest]
         gap = "   " if first else ""
         spans += [(f"{gap}{does}", TextRole.PLAIN)] if does else []
         if not first and not does:
             spans = [("unknown command; esc cancels", TextRole.MUTED)]
         self._candidates.update(content([spans]), layout=False)
-        self._offered = self._completion.offer(line)

@@ -73,7 +73,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "operation": ("", "▸ operation"),
     "lab": ("", "▸ lab"),
     "integration": ("", "▸ integrations"),
-    "team": ("", "no shared state"),
+    "team": ("", "on this machine only"),
     "metrics": ("", "▸ metrics"),
     "log": ("", "▸ log"),
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -13,11 +14,13 @@ from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.hints import UI_NAMES, ui_hint
 from hsmctl.screens.state.typed_arguments import typed_values
+from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.plot import bar_lines, over_time
 from stage import NEVER, opened, staged
-from textual.events import Key
+from textual.events import Key, MouseScrollDown
 from timeline_world import logged
-from world import HSMS, NOW, World, aes
+from world import CLUSTER, HSMS, NOW, World, aes
+from world_faults import FAULTS, healthy
 
 from hsmctl.access.user_steps import UserSteps
 from hsmctl.aws.metric_values import Sample
@@ -136,3 +139,57 @@ def test_a_plot_keeps_peaks_and_shows_no_missing_value_as_zero():
 def test_the_host_of_a_shell_is_never_an_option():
     command = ssh_command(ClientEntry(name="a", host="-x", user="ops", port=2222), None)
     assert (command[:5], command[-2:]) == (["ssh", "-l", "ops", "-p", "2222"], ["--", "-x"])
+
+
+async def test_a_cluster_with_the_name_of_a_screen_is_not_that_screen():
+    async with opened() as stage:
+        await stage.enter("cluster lab")
+        await stage.press("L")
+        assert stage.app.place.noun == "lab"
+        await stage.enter("cluster lab")
+        assert stage.app.place.noun == "cluster"
+
+
+async def test_two_clusters_with_one_name_are_told_apart():
+    world, twin = World(), "cluster-z2b3c4d5e6f"
+    world.plane.held[twin] = replace(world.plane.held[CLUSTER], cluster_id=twin)
+    async with opened(world) as stage:
+        for each in (CLUSTER, twin):
+            await stage.enter(f"cluster {each}")
+            assert stage.app.place.cluster.cluster_id == each
+        await stage.enter("sync lab")
+        await stage.sees("several clusters are called lab", CLUSTER)
+
+
+async def test_a_locked_user_needs_attention_in_the_lab():
+    world = healthy()
+    FAULTS["user-locked"](world)
+    async with opened(world, replace(world.hsmctl().context, clients=world.context.clients), (120, 40)) as stage:
+        await stage.sees_line("crypto_user", "locked")
+
+
+async def test_a_client_that_misses_hsms_leads_to_the_network():
+    world = healthy()
+    FAULTS["client-stale"](world)
+    async with opened(world, replace(world.hsmctl().context, clients=world.context.clients)) as stage:
+        assert [each.noun for each in stage.app.several.problems] == ["net"]
+
+
+async def test_without_a_client_host_the_fleet_says_what_was_not_asked():
+    async with opened() as stage:
+        await stage.sees_line("nothing needs attention", "not asked: users and policies")
+
+
+async def test_the_wheel_reaches_later_completions():
+    async with opened() as stage:
+        await stage.press("colon")
+        second = stage.text.splitlines()[-3].split()[1]
+        stage.app.post_message(MouseScrollDown(None, 1, 21, 0, 1, 0, shift=False, meta=False, ctrl=False))
+        await stage.sees(f"\n {second}  ")
+        await stage.pilot.click(".candidates", offset=(1, 0))
+        await stage.sees(f":{second}")
+
+
+def test_a_value_without_a_name_stays_below_the_line_that_it_continues():
+    lines = fact_lines([("fix", "x" * 80), ("", "then this"), ("source", "guide")], 120)
+    assert [line[1][0] for line in lines] == ["x" * 80, "then this", "guide"]

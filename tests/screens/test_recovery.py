@@ -11,5 +11,6 @@ async def test_all_parts_are_shown_with_the_next_step():
         await stage.press("R")
         await stage.sees("5 of 16,666", "✖ backups and takeover", "✖ loss of a zone")
         await stage.sees_line("without 1a", "client app1", "new processes cannot connect")
+        assert stage.app.place.rows.rows.items[0].finding.level == "bad"
         await stage.press("slash", *"proof", "enter")
         await stage.sees(f"hsmctl backup drill {CLUSTER}")

@@ -32,3 +32,10 @@ async def test_an_alert_about_what_was_not_read_is_unknown():
         await stage.sees_line("CloudHsmUnknown", "1 finding")
         await stage.sees_line("CloudHsmKeyStore", "unknown")
         await stage.sees_line("CloudHsmHsmFailed", "not met")
+
+
+async def test_working_alone_is_no_failure():
+    async with opened() as stage:
+        await stage.enter("team")
+        await stage.sees("on this machine only", "s3://BUCKET/PREFIX")
+        assert "▒" not in stage.text
