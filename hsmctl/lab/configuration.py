@@ -137,8 +137,8 @@ def create_configuration(lab: LabFolder, options: Options) -> tuple[LabConfigura
     # The search starts at a number derived from the folder, so another lab rarely takes the network of a stopped one.
     start = int(hashlib.sha256(str(lab.path.resolve()).encode()).hexdigest(), 16) % len(_NETWORKS)
     for network in (*_NETWORKS[start:], *_NETWORKS[:start]):
-        if reserve_network := _reserve(network):
-            return _new(options, network), reserve_network
+        if held := _reserve(network):
+            return _new(options, network), held
     raise Conflict("no free network", "labs use all of 127.16.0.0 to 127.250.0.0", "stop another lab: hsmctl lab down")
 
 
@@ -156,15 +156,15 @@ def reserve_network(configuration: LabConfiguration) -> socket.socket:
 
 
 def _reserve(network: int) -> socket.socket | None:
-    reserve_network = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+    held = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     try:
-        reserve_network.bind((f"127.{network}.0.1", _CLAIM_PORT))
+        held.bind((f"127.{network}.0.1", _CLAIM_PORT))
     except OSError as error:
-        reserve_network.close()
+        held.close()
         if error.errno != errno.EADDRINUSE:
             raise
         return None
-    return reserve_network
+    return held
 
 
 def _new(options: Options, network: int) -> LabConfiguration:

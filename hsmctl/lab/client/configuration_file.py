@@ -17,6 +17,8 @@ from hsmctl.lab.folder import write_private
 
 UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 PORT = 2223
+NO_DISCOVERY = "lab_no_discovery"
+"""A member of a server entry that only the lab has: the client has not learned of other HSMs yet."""
 COMPONENTS = ("cli", "pkcs11")
 """The components installed on the lab's client host."""
 
@@ -66,6 +68,8 @@ class ClusterEntry:
     certificate: Path | None
     key: Path | None
     availability_check: bool
+    discovers: bool = False
+    """Whether the client also connects to HSMs that are not configured."""
 
 
 def read(path: Path) -> dict[str, Any]:
@@ -122,6 +126,7 @@ def _cluster(entry: Mapping[str, Any]) -> ClusterEntry:
         certificate=_referenced(entry, "client_cert_hsm_tls_path"),
         key=_referenced(entry, "client_key_hsm_tls_path"),
         availability_check=not options.get("disable_key_availability_check", False),
+        discovers=not any(NO_DISCOVERY in each for each in enabled),
     )
 
 

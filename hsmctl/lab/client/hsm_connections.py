@@ -1,8 +1,8 @@
 """The connections of the emulated client to the HSMs of a cluster, and how their answers are combined.
 
 A change is made on each connected HSM in turn. An HSM that is not connected misses it, and it is not repeated later
-(user guide, cluster synchronization: users and policies). Coverage counts the connected HSMs only. The real client also
-discovers HSMs that are not configured (INFERRED, not documented); this one does not.
+(user guide, cluster synchronization: users and policies). Coverage counts the connected HSMs only. One configured HSM
+is enough: the client learns the others from it (user guide, application integration).
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
 from hsmctl.lab.client.answer import CommandError, SetupError
-from hsmctl.lab.client.configuration_file import ClusterEntry
+from hsmctl.lab.client.configuration_file import PORT, ClusterEntry
 from hsmctl.lab.client.connection import Disconnected, Refusal
 
 FULL, INCONSISTENT = "full", "inconsistent"
@@ -68,15 +69,16 @@ class ClusterConnections:
     """The connected HSMs of one cluster."""
 
     def __init__(self, cluster: ClusterEntry, dial: Dial, seconds: float) -> None:
-        """Connect to all configured addresses in parallel.
+        """Connect to all configured addresses in parallel, then to the other HSMs of their cluster.
 
         Raises:
             SetupError: no HSM can be reached.
         """
         self.cluster = cluster
-        with ThreadPoolExecutor(max(1, len(cluster.addresses))) as pool:
-            tried = list(pool.map(lambda address: _connect(dial, address, cluster, seconds), cluster.addresses))
-        self.hsms = [line for line in tried if line]
+        self.hsms = _connect_all(dial, cluster.addresses, cluster, seconds)
+        if cluster.discovers:
+            others = [each for each in _members(self.hsms) if each not in cluster.addresses]
+            self.hsms += _connect_all(dial, others, cluster, seconds)
         self.challenges: dict[str, str] = {}
         """The challenge of each HSM, by its address."""
         self.last_listing: tuple[object, dict[str, Any]] = (None, {})
@@ -227,6 +229,21 @@ def coverage(there: int, of: int) -> str:
 def common_value(values: Sequence[Any]) -> Any:  # noqa: ANN401 - JSON
     """The common value, or `inconsistent` if the values differ."""
     return values[0] if all(value == values[0] for value in values) else INCONSISTENT
+
+
+def _members(hsms: Sequence[HsmClient]) -> list[tuple[str, int]]:
+    """The addresses of the cluster, from the first HSM that tells them."""
+    for line in hsms:
+        with suppress(Refusal, Disconnected):
+            return [(host, PORT) for host in line.ask("members")["addresses"]]
+    return []
+
+
+def _connect_all(
+    dial: Dial, addresses: Sequence[tuple[str, int]], cluster: ClusterEntry, seconds: float
+) -> list[HsmClient]:
+    with ThreadPoolExecutor(max(1, len(addresses))) as pool:
+        return [line for line in pool.map(lambda each: _connect(dial, each, cluster, seconds), addresses) if line]
 
 
 def _connect(dial: Dial, address: tuple[str, int], cluster: ClusterEntry, seconds: float) -> HsmClient | None:

@@ -10,7 +10,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict
-from hsmctl.lab.client.configuration_file import COMPONENTS, UNCONFIGURED, Installation, read, server_entries
+from hsmctl.lab.client.configuration_file import (
+    COMPONENTS,
+    NO_DISCOVERY,
+    UNCONFIGURED,
+    Installation,
+    read,
+    server_entries,
+)
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
 from hsmctl.lab.folder import write_private
 
@@ -64,7 +71,7 @@ class ClientFaults:
                 raise Conflict("the client is not configured", "it has no HSM addresses yet", "hsmctl lab up")
             gone = f"{known[0].rpartition('.')[0]}.{_NOBODY}"
             left = [each for each in known if each != self.address(hsm)] if hsm else [known[0], gone]
-            entry["servers"] = server_entries(left or [gone])
+            entry["servers"] = [{**each, NO_DISCOVERY: True} for each in server_entries(left or [gone])]
             files[str(path.relative_to(self.installation.root))] = (before, json.dumps(document, indent=2) + "\n")
         return files
 

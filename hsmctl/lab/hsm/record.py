@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import Self
 
@@ -72,3 +74,11 @@ class NodeRecord:
     def write(self, folder: NodeFolder) -> None:
         """Write the record to the HSM's folder."""
         write_private(folder.record, json.dumps(asdict(self), indent=1).encode())
+
+    def members(self, folder: NodeFolder) -> Iterator[str]:
+        """The addresses of the HSMs of this cluster, from the folders beside this HSM's."""
+        for other in map(NodeFolder, sorted(folder.path.parent.iterdir())):
+            with suppress(OSError):  # it is being created or removed
+                place = self.read(other).place
+                if place.cluster_id == self.place.cluster_id and not other.removing.exists():
+                    yield place.address

@@ -54,6 +54,10 @@ def _info(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"info": hsm.node.record.info()}
 
 
+def _members(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+    return {"addresses": list(hsm.node.record.members(hsm.node.folder))}
+
+
 def _users(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {
         "users": [
@@ -208,6 +212,7 @@ _WHO: Mapping[frozenset[UserRole], str] = {
 
 OPERATIONS: Mapping[str, Operation] = {
     "hsm info": (ANYBODY, _info),
+    "members": (ANYBODY, _members),
     "users": (ANYBODY, _users),
     "activate": (ANYBODY, _activate),
     "challenge": (ANYBODY, _challenge),

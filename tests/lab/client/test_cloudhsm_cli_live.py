@@ -109,8 +109,11 @@ def test_an_interactive_session_continues_after_creating_users(host: EmulatedHos
     assert '"username": "two"' in done.stdout.rpartition("aws-cloudhsm > ")[0].rpartition("aws-cloudhsm > ")[2]
 
 
-def test_a_new_hsm_misses_changes_made_before_the_client_was_configured(host: EmulatedHost) -> None:
+def test_a_new_hsm_misses_changes_made_before_the_client_has_learned_of_it(host: EmulatedHost) -> None:
+    host.program("configure-pkcs11", "-a", host.lab.hsms()[0].address)
     host.lab.add("us-east-1b")
+    assert len(host.run("cluster", "hsm-info", env={})["hsms"]) == 2
+    host.lab.program.inject(LabFault(name="client-stale"), None)
     assert len(host.run("cluster", "hsm-info", env={})["hsms"]) == 1
     host.run("user", "create", "--username", "late", "--role", "crypto-user", "--password", PASSWORD)
     host.configure()
