@@ -28,8 +28,6 @@ Reader = Callable[[Precondition, Found], Precondition]
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
-_CLOCK_ERROR_SECONDS = 300.0
-"""How wrong the clock of a machine can be whose requests AWS accepts."""
 
 _SURE = (Conflict, Denied, DeviceError, UsageError)
 """After these errors a change certainly did not happen; after any other error that is unknown."""
@@ -45,7 +43,7 @@ class Runner:
     before: Callable[[Step, Found], Found] | None = None
     """Returns what to store when the step starts, so that `look` can decide later."""
     late: float = 0.0
-    """Seconds after its start in which the step can still take effect although no answer arrived."""
+    """Seconds after its request in which the step can still take effect although no answer arrived."""
     fresh_checks: bool = False
     """Whether the step stops once its checks are old. It must yield a text right before its change, and none after."""
 
@@ -98,8 +96,7 @@ class OperationRun:
             checked_at = self.clock.now()
             before = self._ready(record, runner, found)
             number = record.number
-            uptime = self.clock.monotonic()
-            self._record("step-started", number=number, action=record.step.action, before=before, uptime=uptime)
+            self._record("step-started", number=number, action=record.step.action, before=before)
             self._confirm_lock(number)
             yield StepStarted(number, record.step)
             news = yield from self._tried(record, runner, found, checked_at)
@@ -149,9 +146,10 @@ class OperationRun:
         if record.state is not StepState.UNCERTAIN:
             return None
         if runner.look is not None:
-            known, began = {**found, **record.before}, self.clock.monotonic()
+            # Counted from now: a machine that slept may have sent the request long after the step's recorded start.
+            known, until = {**found, **record.before}, self.clock.monotonic() + runner.late
             while (news := runner.look(record.step, known)) is None:
-                if (left := self._may_come(record, runner, began)) <= 0:
+                if (left := until - self.clock.monotonic()) <= 0:
                     break
                 text = f"AWS can still carry out the earlier request; it is repeated in {left:.0f} s"
                 yield StepProgress(record.number, text, timedelta())
@@ -164,18 +162,6 @@ class OperationRun:
             f"{record.step.says}: hsmctl cannot find out",
             f"check it yourself, then hsmctl operation abandon {self.operation.operation_id} --reason TEXT",
         )
-
-    def _may_come(self, record: StepRecord, runner: Runner, began: float) -> float:
-        """For how many seconds the step can still take effect; this process has looked for it since `began`."""
-        if record.started_at is None:
-            return 0.0
-        passed = (self.clock.now() - record.started_at).total_seconds()
-        if record.machine != self.operation.machine:
-            return runner.late - max(passed - _CLOCK_ERROR_SECONDS, self.clock.monotonic() - began)
-        # The clock may have been set since. The machine's uptime is smaller only after a restart.
-        if record.uptime is not None and (up := self.clock.monotonic() - record.uptime) >= 0:
-            passed = min(passed, up) if passed >= 0 else up
-        return runner.late - max(passed, self.clock.monotonic() - began)
 
     def _ready(self, record: StepRecord, runner: Runner, found: Found) -> Found:
         """Check all preconditions again, refuse the step if one is not met, and return what to store at its start."""

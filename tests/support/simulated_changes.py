@@ -13,7 +13,7 @@ from world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, ZONES, FakeClock, MemoryJ
 
 from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.change.io.journal import plain
 from hsmctl.change.rules.hold import Hold
@@ -190,7 +190,8 @@ class Changes:
         if any(hsm.state is HsmState.CREATE_IN_PROGRESS for hsm in cluster.hsms):
             raise Broken(f"{hsm_id} was removed while another HSM was being created")
         active = {hsm.hsm_id for hsm in cluster.active_hsms}
-        if hsm_id == self.only_copy and len(existing_hsms(cluster)) > 1:  # of the last HSM, AWS makes a backup
+        with_keys = [hsm for hsm in existing_hsms(cluster) if not hsm.creation_failed]
+        if hsm_id == self.only_copy and len(with_keys) > 1:  # of the last HSM, AWS makes a backup
             raise Broken(f"{hsm_id} was removed with the only copy of a key")
         if len({self.world.estate.keys.get(name, (5.0,)) for name in active}) > 1 and not self._allows_unequal():
             raise Broken(f"{hsm_id} was removed although the HSMs hold different numbers of keys")
@@ -220,8 +221,12 @@ class Changes:
 
 def _resume(facade: Hsmctl, operation_id: str) -> None:
     noun = facade.operations.find(operation_id).plan.noun
-    for _ in facade.operations.resume(operation_id, facade.playbook(noun), confirmed=True):
-        pass
+    try:
+        list(facade.operations.resume(operation_id, facade.playbook(noun), confirmed=True))
+    except Conflict as error:
+        if not error.what.startswith("several new clusters"):
+            raise
+        facade.operations.abandon(operation_id, "as the hint says: nobody can know which cluster it made")
 
 
 def _chosen(cluster: Cluster, number: int) -> str:

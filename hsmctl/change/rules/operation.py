@@ -58,11 +58,6 @@ class StepRecord:
     found: Found = field(default_factory=dict)
     error: str = ""
     """Why it last failed."""
-    started_at: datetime | None = None
-    uptime: float | None = None
-    """Seconds on the machine's monotonic clock when it started; older journals do not have it."""
-    machine: str = ""
-    """The machine that started it; empty without a shared state."""
 
     @property
     def changed(self) -> bool:
@@ -185,16 +180,8 @@ def _moment(record: Mapping[str, Any]) -> datetime | None:
 
 
 def _started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
-    before, uptime = dict(record.get("before", {})), record.get("uptime")
-    return replace(
-        step,
-        state=StepState.UNCERTAIN,
-        before=before,
-        error="",
-        started_at=_moment(record),
-        uptime=None if uptime is None else float(uptime),
-        machine=str(record.get("machine", "")),
-    )
+    before = dict(record.get("before", {}))
+    return replace(step, state=StepState.UNCERTAIN, before=before, error="")
 
 
 def _done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:

@@ -46,16 +46,16 @@ def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -
         inputs=leaving.inputs,
         way_out="remove another HSM first: hsmctl hsm list",
     )
-    stays = remaining_hsms(cluster, leaving.hsm_ids)
+    with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
+    # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
+    stays = remaining_hsms(cluster, leaving.hsm_ids) or sorted(with_keys - leaving.hsm_ids)
     if not stays:
         return replace(base, holds=True, why="no HSM remains")
     uncounted = replace(base, waiver="--allow-unequal")
     if isinstance(samples, Failed):
         return unreadable(uncounted, samples)
     last = {name: values[-1].value for name, values in samples.value.items() if values}
-    goes = sorted(
-        hsm.hsm_id for hsm in existing_hsms(cluster) if hsm.hsm_id in leaving.hsm_ids and not hsm.creation_failed
-    )
+    goes = sorted(with_keys & leaving.hsm_ids)
     if not goes:
         return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
     unseen = [name for name in (*goes, *stays) if name not in last]

@@ -50,7 +50,8 @@ def balanced_counts(cluster: Cluster, total: int) -> dict[str, int]:
     if not filled:
         raise Conflict(f"{cluster.cluster_id} has no subnets", "an HSM needs a subnet", "hsmctl cluster show")
     base, more = divmod(total, len(filled))
-    fullest = sorted(filled, key=lambda zone: (-filled[zone], zone))
+    active = Counter(hsm.zone for hsm in cluster.active_hsms)
+    fullest = sorted(filled, key=lambda zone: (-filled[zone], -active[zone], zone))
     return {zone: base + (zone in fullest[:more]) for zone in filled}
 
 
@@ -66,7 +67,11 @@ def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str,
     remove = [hsm for hsm in existing_hsms(cluster) if hsm.creation_failed]
     for zone in sorted(missing):
         remove += sorted(usable[zone], key=lambda hsm: _worth(hsm, keys or {}))[: max(0, -missing[zone])]
-    return ScaleChange(add=add, remove=tuple(_in_turn(remove)))
+    # The HSM with the most keys goes last: if none remains, the cluster is restored from that one's backup.
+    ordered = sorted(
+        _in_turn(remove), key=lambda hsm: ((keys or {}).get(hsm.hsm_id, 0.0), hsm.state is HsmState.ACTIVE)
+    )
+    return ScaleChange(add=add, remove=tuple(ordered))
 
 
 def _worth(hsm: Hsm, keys: Mapping[str, float]) -> tuple[bool, float, str]:
