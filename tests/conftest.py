@@ -6,9 +6,11 @@ import gc
 import os
 
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 settings.register_profile("hsmctl", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("hsmctl")
+providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
 gc.set_threshold(50_000, 20, 20)  # thousands of tests stay in memory, which makes full collections slow
 os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated EC2, and no test starts an image
 

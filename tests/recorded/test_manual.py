@@ -135,7 +135,7 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
     aws = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
     found = {name: str(folder / place) for name, place in places.items()} | aws
     found |= {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "LANG": "C.UTF-8"}
-    subprocess.run(["hsmctl", "lab", "up"], env=found, check=True, capture_output=True)
+    subprocess.run(["hsmctl", "lab", "up", "--seed-keys", "24"], env=found, check=True, capture_output=True)
     yield found
     subprocess.run(["hsmctl", "lab", "reset", "--yes"], env=found, check=True, capture_output=True)
 

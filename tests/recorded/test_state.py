@@ -3,6 +3,8 @@
 import json
 import re
 import shutil
+import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,7 +24,7 @@ def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     shutil.copytree(request.param, folder)
     for path in (folder, *folder.rglob("*")):
         path.chmod(0o700 if path.is_dir() else 0o600)  # a checkout has other modes
-    shutil.unpack_archive(folder / "lab.tar.gz", folder, filter="tar")
+    subprocess.run(["tar", "-xzf", "lab.tar.gz", "--no-same-owner"], cwd=folder, check=True)
     with play.player(folder, files=None) as player:
         yield player
 
@@ -32,6 +34,14 @@ def answer(player: Player, words: str) -> Any:
     entry, ran = player.run(Entry(f"hsmctl {words} -o json"))
     assert entry.ended.startswith("exit 0,"), ran["out"] + ran["err"]
     return json.loads(ran["out"])["data"]
+
+
+def start_lab(player: Player) -> None:
+    """Start the stored lab; the lab of another test can have its network for some minutes."""
+    until = time.monotonic() + 600
+    while "is in use" in (ran := player.run(Entry("hsmctl lab up"))[1])["err"] and time.monotonic() < until:
+        time.sleep(5)
+    assert ran["code"] == 0, ran["err"]
 
 
 def test_the_configuration_is_valid_with_every_key(stored: Player) -> None:
@@ -54,7 +64,7 @@ def test_the_terminal_ui_remembers(stored: Player) -> None:
 
 
 def test_the_lab_goes_on_with_the_operation_and_the_initialization(stored: Player) -> None:
-    answer(stored, "lab up")
+    start_lab(stored)
     (interrupted,) = answer(stored, "operation list")
     assert (interrupted["steps_done"], interrupted["steps_total"]) == (1, 2)
     answer(stored, f"operation resume {interrupted['operation_id']}")
