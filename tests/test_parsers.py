@@ -13,6 +13,7 @@ from parsers import PARSERS, damaged
 from hsmctl.base.errors import UsageError
 from hsmctl.host.io.cli_output import answer
 from hsmctl.key.io.file_formats import file_parts
+from hsmctl.key.io.private_keys import load_private_key
 
 # cryptography warns of certificates that it still reads, such as those with a negative serial number.
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
@@ -54,3 +55,9 @@ def test_a_block_that_is_cut_off_is_not_dropped_from_a_key_file():
     whole = b"-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----\n"
     with pytest.raises(UsageError, match="PRIVATE KEY at line 4 has no END line"):
         file_parts(whole + b"-----BEGIN PRIVATE KEY-----\n" * 30_000)
+
+
+def test_a_key_whose_value_does_not_fit_its_algorithm_is_called_damaged():
+    ed448_of_32_bytes = bytes.fromhex("302e020100300506032b657104220420") + bytes(32)
+    with pytest.raises(UsageError, match="damaged"):
+        load_private_key(ed448_of_32_bytes, pytest.fail)

@@ -29,6 +29,11 @@ def counted(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
+def counted_of(number: int, total: int | None, noun: str) -> str:
+    """The same with the total, if it is known: `5 of 12 objects`."""
+    return counted(number, noun) if total is None else f"{number:,} of {counted(total, noun)}"
+
+
 def numbered(noun: str, numbers: Sequence[int], most: int = 3) -> str:
     """The noun and the first of its numbers: `line 4`, `lines 4, 7, 9 and 12 more`."""
     more = f" and {len(numbers) - most:,} more" if len(numbers) > most else ""

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InternalError, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 from cryptography.hazmat.primitives.hashes import SHA256
@@ -64,7 +64,7 @@ def _loaded(place: str, data: bytes, passphrase: Callable[[], Secret]) -> object
             return load_pem_private_key(data, passphrase().reveal().encode())
     except UnsupportedAlgorithm as error:
         raise UsageError(place, str(error), _NEW_KEY) from error
-    except ValueError as error:
+    except (InternalError, ValueError) as error:
         raise Denied(place, "not a private key, or the passphrase is wrong", "openssl pkey -noout -in FILE") from error
 
 

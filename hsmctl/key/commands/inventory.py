@@ -11,7 +11,7 @@ import click
 
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import user_names
+from hsmctl.base.text_format import counted_of, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -94,8 +94,7 @@ def _lines(found: KeyInventory, page: Page) -> Iterator[str]:
 
 
 def _scope(found: KeyInventory) -> str:
-    of = f" of {found.total:,}" if found.total is not None else ""
-    return f"{len(found.keys):,}{of} objects seen as {user_names([found.user])} on {found.replica}"
+    return f"{counted_of(len(found.keys), found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
 
 
 def _csv(found: KeyInventory) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, shell_word, user_names
+from hsmctl.base.text_format import brief, counted, counted_of, shell_word, user_names
 from hsmctl.cli.table import wrapped
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.key.commands.key_table import key_row
@@ -202,8 +202,7 @@ def _summary(found: KeyLint) -> str:
     bad = ", ".join(f"{count:,} {each}" for each, count in counts.items() if count)
     rules = ", ".join(dict.fromkeys(shown.rule for shown in found.findings))
     open_ = ", ".join(dict.fromkeys(each.rule for each in found.unjudged))
-    of = f" of {found.total:,}" if found.total is not None else ""
-    seen = f"in {found.keys:,}{of} objects seen as {user_names([found.user])} on {found.replica}"
+    seen = f"in {counted_of(found.keys, found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
     what = f"{counted(len(found.findings), 'finding')} ({bad}; {rules})" if found.findings else "nothing found"
     return f"{what} {seen}{f'; not fully checked: {open_}' if open_ else ''}"
 

@@ -11,7 +11,7 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.row_filter import Filter, searchable
-from hsmctl.base.text_format import shortened, user_names
+from hsmctl.base.text_format import counted_of, shortened, user_names
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import Seconds, verb
@@ -131,8 +131,7 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None) -> KeyL
 
 
 def _list_lines(found: KeyList, page: Page) -> list[str]:
-    of = f" of {found.total:,}" if found.total is not None else ""
-    scope = f"{found.seen:,}{of} objects seen as {user_names([found.user])} on {found.replica}"
+    scope = f"{counted_of(found.seen, found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
     shown = f"{len(found.keys):,} shown; " if len(found.keys) < found.seen else ""
     return [*key_table(found.keys, page), "", shown + scope]
 

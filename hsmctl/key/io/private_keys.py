@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Callable
 from contextlib import suppress
 
-from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.exceptions import InternalError, InvalidTag, UnsupportedAlgorithm
 from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -66,11 +66,11 @@ def open_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> list[FilePart]
 
 def _load_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> pkcs12.PKCS12KeyAndCertificates:
     with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
-        with suppress(ValueError):
+        with suppress(InternalError, ValueError):
             return pkcs12.load_pkcs12(data, None)
         try:
             return pkcs12.load_pkcs12(data, passphrase().reveal().encode())
-        except ValueError as error:
+        except (InternalError, ValueError) as error:
             why, hint = "the passphrase is wrong, or it is damaged", "check it: openssl pkcs12 -noout -in FILE"
             raise UsageError("cannot open the PKCS#12 keystore", why, hint) from error
 
@@ -83,6 +83,8 @@ def _load(data: bytes, password: bytes | None) -> object:
         return load(data, password)
     except UnsupportedAlgorithm as error:
         raise UsageError("unsupported private key", str(error), "use RSA, EC, Ed25519 or X25519") from error
+    except InternalError as error:  # OpenSSL refuses the value, such as one of the wrong length
+        raise UsageError("cannot read the private key", "it is damaged", _CHECK) from error
 
 
 def _decrypt(data: bytes, password: bytes) -> object:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.base.marks import CELLS, VERDICTS, Mark
-from hsmctl.base.text_format import brief, counted, instant, user_names
+from hsmctl.base.text_format import brief, counted, counted_of, instant, user_names
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.commands.check_document import (
@@ -63,8 +63,7 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 def _scope(report: SyncReport) -> str:
     """How much the check could see, in words."""
     scope = report.scope
-    of = "" if scope.total is None else f" of {scope.total:,}"
-    seen = f"{scope.visible:,}{of} objects seen as {user_names(scope.users)}"
+    seen = f"{counted_of(scope.visible, scope.total, 'object')} seen as {user_names(scope.users)}"
     # The line of this verdict has the numbers already.
     told = report.verdict == SyncVerdict.NO_DIFFERENCE_SEEN
     return seen if told else f"{seen}; {report.proved:,} proved, {report.unproven:,} unproven"

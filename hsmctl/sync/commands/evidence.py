@@ -10,6 +10,7 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
@@ -58,15 +59,16 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, deadline: f
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
     check_new(file)
+    clusters = _clusters(session, (deadline - session.lived()) / 2)  # first, because a frozen HSM uses all the time
     report = checked(session, cluster, (), deadline, spent=session.lived())
-    found = write(file.absolute(), report, _made(session, cluster, report), names=with_names)
+    found = write(file.absolute(), report, _made(session, cluster, report, clusters), names=with_names)
     written = SyncEvidence(
         file=str(file), sha256=found.sha256, verdict=report.verdict, keys=found.keys, names=with_names
     )
     return session.show(EVIDENCE, written)
 
 
-def _made(session: Session, cluster: str | None, report: Report) -> EvidenceFacts:
+def _made(session: Session, cluster: str | None, report: Report, clusters: Sequence[Cluster]) -> EvidenceFacts:
     """The facts that the file contains besides the report."""
     facade = session.hsmctl
     now = facade.clock.now()
@@ -75,17 +77,18 @@ def _made(session: Session, cluster: str | None, report: Report) -> EvidenceFact
         at=now,
         environment=facade.context.kind,
         region=facade.context.region or "",
-        clusters=tuple(each for each in _clusters(session) if each.cluster_id in realms),
+        clusters=tuple(each for each in clusters if each.cluster_id in realms),
         history=facade.history.checks(None, now - HISTORY),
     )
 
 
-def _clusters(session: Session) -> Sequence[Cluster]:
+def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
     """The clusters as AWS describes them; none if AWS cannot be asked."""
     if session.hsmctl.context.kind is not ContextKind.LAB and session.hsmctl.context.account_id is None:
         return ()
+    clock = session.hsmctl.clock
     try:
-        return session.hsmctl.cluster.list()
+        return within(session.hsmctl.cluster.list, "AWS", clock=clock, deadline=clock.monotonic() + seconds)
     except HsmctlError as error:
         session.out.say(f"warning: the file lacks the state of the clusters: {error}")
         return ()
