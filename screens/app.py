@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from signal import SIGHUP
@@ -36,6 +37,9 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from hsmctl.aws.cluster import Cluster
+
+_FRAME_WRITTEN = 0.005
+"""Seconds for Textual's thread to write the first frame; it would wait while this one works."""
 
 
 class HsmctlApp(SessionApp):
@@ -139,6 +143,8 @@ class HsmctlApp(SessionApp):
 
         The style sheets of later screens are read now: Textual parses everything again for each late one.
         """
+        if not self.is_headless:
+            await asyncio.sleep(_FRAME_WRITTEN)
         self.stylesheet.read_all([PLACE_CSS, WINDOW_CSS])
         fleet = cast("FleetScreen", self.screen_stack[0])
         self.stylesheet.update(fleet)

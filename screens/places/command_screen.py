@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 from hsmctl.screens.places import table_commands
-from hsmctl.screens.places.argument_values import argument_values
 from hsmctl.screens.places.unavailable_command import (
     reachable_commands,
     read_line,
@@ -104,6 +103,8 @@ class CommandScreen(Screen[None]):
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Return the values that completion offers for an argument."""
+        from hsmctl.screens.places.argument_values import argument_values
+
         return argument_values(self, takes)
 
     def action_back(self) -> None:

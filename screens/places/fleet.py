@@ -28,7 +28,6 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
-from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.table import Table
 from textual import on
 from textual.app import ComposeResult
@@ -170,6 +169,8 @@ class FleetScreen(OverallScreen):
 
     def _lanes(self, room: Size) -> list[Spans]:
         """The overview of all clusters, and the legend."""
+        from hsmctl.screens.widgets.legend import with_legend
+
         lines = list[Spans]([()])
         if clusters := self.clusters.rows.items:
             from hsmctl.screens.places.overview_panels import Overview

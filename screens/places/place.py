@@ -6,7 +6,6 @@ It provides the header, the details of the selected item, and navigation. The ap
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from hsmctl.screens.places import table_commands
@@ -76,15 +75,12 @@ class PlaceScreen(RefreshingScreen):
     noun = "fleet"
     """The name it was opened by."""
 
-    @dataclass
     class FormOpened(Message):
-        """The form of a shell command is wanted."""
+        """The form of a shell command is wanted. `window` covers the place, so that the next keys reach the form."""
 
-        place: PlaceScreen
-        command: UiCommand
-        arguments: str
-        window: WaitWindow
-        """Covers the place, so that the next keys reach the form."""
+        def __init__(self, place: PlaceScreen, command: UiCommand, arguments: str, window: WaitWindow) -> None:
+            super().__init__()
+            self.place, self.command, self.arguments, self.window = place, command, arguments, window
 
     def __init__(self, survey: ContextSession, path: Sequence[str], table: Table[Any]) -> None:
         """`path` is shown in the header and identifies the screen; `table` has the cursor and is filtered."""

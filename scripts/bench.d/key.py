@@ -72,7 +72,7 @@ def listing(folder: Path) -> None:
     whole, alone, theirs, in_c, least, none = (statistics.median(column) for column in zip(*rounds, strict=True))
     print(f"{OBJECTS:,} objects: hsmctl key list {whole:.2f} s, its agent's listing alone {alone:.2f} s,")
     print(f"  pkcs11-tool -O {theirs:.2f} s, C {in_c:.2f} s")
-    print(f"  pkcs11-tool / hsmctl {ratio(rounds, 2, 0):.1f} (goal 5), hsmctl / C {ratio(rounds, 0, 3):.2f} (goal 1.5)")
+    print(f"  pkcs11-tool / hsmctl {ratio(rounds, 2, 0):.1f}, hsmctl / C {ratio(rounds, 0, 3):.2f} (goal 1.1)")
     print(f"  the listing alone / C {ratio(rounds, 1, 3):.2f}")
     print(f"  the floor: C with class, id and label alone {least:.2f} s: pkcs11-tool / that {ratio(rounds, 2, 4):.1f};")
     print(f"  SoftHSM opens the token and finds all in {none:.2f} s: pkcs11-tool / that {ratio(rounds, 2, 5):.1f}")

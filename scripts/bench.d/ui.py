@@ -48,7 +48,7 @@ def main() -> None:
         keys(scene, what)
 
 
-def first_frame(pairs: int = 15) -> None:
+def first_frame(pairs: int = 61) -> None:
     """Whole processes from their start to the first frame's text, in turn."""
     env = os.environ | {"TERM": "xterm-256color", "COLORTERM": "truecolor"}
     ours, bare = [HSMCTL, "ui"], [PYTHON, "-c", BARE]
