@@ -6,10 +6,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.key_queue import KeyQueue
 from hsmctl.screens.state.background_commands import BackgroundCommands
@@ -143,7 +143,7 @@ class SessionApp(App[None]):
 
     def look(self, *, afresh: bool = False) -> None:
         """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
-        self.run_worker(partial(self._look, afresh=afresh), group="look")
+        self._start(partial(self._look, afresh=afresh), "look")
 
     def look_anew(self) -> None:
         """Read everything again, on all screens, because something was changed."""
@@ -154,13 +154,17 @@ class SessionApp(App[None]):
     def check(self, cluster: Cluster) -> None:
         """Compare a cluster's replicas in the background."""
         survey = self.several.of(cluster) or self.survey
-        self.run_worker(partial(survey.check, cluster), group="check")
+        self._start(partial(survey.check, cluster), "check")
 
     def remember(self, remembered: Preferences) -> None:
         """Save these preferences."""
         self.remembered = remembered
         if not self._memory.busy:
-            self.run_worker(partial(self._memory.follow, lambda: self.remembered), group="memory")
+            self._start(partial(self._memory.follow, lambda: self.remembered), "memory")
+
+    def _start(self, work: Callable[[], Any], group: str) -> None:
+        """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
+        self.run_worker(work, group=group)
 
     def on_unmount(self) -> None:
         """Save what is not saved yet."""

@@ -118,7 +118,7 @@ class CommandScreen(Screen[None]):
         """Open the filter line."""
         if not self.query(FilterLine):
             await self.mount(FilterLine(), before=self._key_line)
-            self.run_worker(self.table.prepare, group="prepare", exclusive=True)
+            self.run_worker(self.table.prepare(), group="prepare", exclusive=True)
         for line in self.query(FilterLine):
             line.begin()
 

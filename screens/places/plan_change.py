@@ -55,7 +55,7 @@ def run_covered(
         finally:
             window.leave()
 
-    place.run_worker(run, group="plan", exclusive=True, description="")
+    place.run_worker(run(), group="plan", exclusive=True, description="")
 
 
 async def confirm_and_apply(place: PlaceScreen, window: WaitWindow, make: Callable[[], Plan]) -> bool:

@@ -132,13 +132,16 @@ def test_a_terminal_that_is_gone_ends_it(tmp_path: Path) -> None:
 _DRAWING = """
 import sys
 from textual.app import App
-from hsmctl.screens.signals import handle_signals
+from hsmctl.screens.signals import drop_pending_output, handle_signals
+from hsmctl.screens.app import HsmctlApp
 class Drawing(App):
+    panic = HsmctlApp.panic
     def on_mount(self):
         handle_signals(self)
         self.set_interval(0.005, self.bell)
 app = Drawing()
 app.run()
+drop_pending_output()
 sys.exit(app.return_code)
 """
 """An app that draws all the time, so that Textual hangs as soon as nothing takes its output."""
