@@ -123,12 +123,16 @@ def end(code: int | None) -> NoReturn:
     os._exit(code or 0)
 
 
-if __name__ == "__main__":
-    preload()
-    words = serve()
+def run(words: list[str]) -> NoReturn:
+    """Be the program `hsmctl` with these arguments."""
     sys.argv = ["hsmctl", *words]
     try:
         sys.modules["hsmctl.__main__"].main()
     except SystemExit as error:
         end(error.code)
     end(0)
+
+
+if __name__ == "__main__":
+    preload()
+    run(serve())

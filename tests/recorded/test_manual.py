@@ -134,10 +134,16 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
     places = {"HSMCTL_LAB_HOME": "lab", "HSMCTL_STATE_HOME": "state", "HSMCTL_CONFIG": "config.toml", "HOME": "."}
     aws = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
     found = {name: str(folder / place) for name, place in places.items()} | aws
-    found |= {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "LANG": "C.UTF-8"}
-    subprocess.run(["hsmctl", "lab", "up", "--seed-keys", "24"], env=found, check=True, capture_output=True)
-    yield found
-    subprocess.run(["hsmctl", "lab", "reset", "--yes"], env=found, check=True, capture_output=True)
+    found |= {"PATH": f"{folder}:{Path(sys.executable).parent}:{os.environ['PATH']}", "LANG": "C.UTF-8"}
+    command = [sys.executable, Path(__file__).with_name("shell_server.py"), folder]
+    with subprocess.Popen(command, env=found, stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout.readline()
+            subprocess.run(["hsmctl", "lab", "up", "--seed-keys", "24"], env=found, check=True, capture_output=True)
+            yield found
+            subprocess.run(["hsmctl", "lab", "reset", "--yes"], env=found, check=True, capture_output=True)
+        finally:
+            server.kill()
 
 
 @pytest.mark.parametrize("name", ["README", *(name for name in PAGES if name != "commands")])
