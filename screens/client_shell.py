@@ -34,12 +34,14 @@ def open_shell(app: App[Any], host: ClientEntry, ssh_config: Path | None) -> Non
 
 
 def _run(command: Sequence[str]) -> str:
-    """Run ssh and return why it failed, if it did. Ctrl-C ends only ssh."""
+    """Run ssh and return why it failed, if it did. Ctrl-C ends only ssh; Ctrl-Z stops both."""
     before = signal.signal(signal.SIGINT, lambda *_: None)
+    suspend = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
     try:
         code = subprocess.run(command, check=False).returncode  # noqa: S603 - the host is from the configuration
     except OSError as error:
         return f"ssh cannot be started: {error.strerror}"
     finally:
         signal.signal(signal.SIGINT, before)
+        signal.signal(signal.SIGTSTP, suspend)
     return f"the connection failed; {shlex.join(command)} shows why" if code == _SSH_FAILED else ""

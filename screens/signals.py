@@ -35,6 +35,9 @@ def handle_signals(app: App[Any]) -> None:
 
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, leave)  # called even while the event loop hangs, unlike a handler of the loop
+    if callable(suspend := signal.getsignal(signal.SIGTSTP)):
+        # Textual's handler writes to the terminal, and hangs if the signal has interrupted another write.
+        loop.add_signal_handler(signal.SIGTSTP, suspend, signal.SIGTSTP, None)
 
     def watch() -> None:
         while app.is_running:

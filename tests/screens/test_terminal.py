@@ -178,13 +178,13 @@ def test_a_frame_nobody_takes_does_not_change_how_it_ends(how: list[str], code: 
 
 
 _CLOSING = """
-import os, sys, threading
+import os, signal, sys
 from hsmctl.__main__ import main
-threading.Timer(1.0, os.close, [0]).start()
+signal.signal(signal.SIGUSR1, lambda *_: os.close(0))
 sys.argv = ["hsmctl", "ui"]
 main()
 """
-"""A program that runs hsmctl and closes its standard input meanwhile."""
+"""A program that runs hsmctl and closes its standard input on SIGUSR1."""
 
 
 @pytest.mark.parametrize("how", ["closed", "empty"])
@@ -199,7 +199,8 @@ def test_without_standard_input_it_does_not_begin(tmp_path: Path, how: str) -> N
 
 def test_standard_input_that_is_closed_meanwhile_ends_it_in_good_order(tmp_path: Path) -> None:
     with running(tmp_path, closing=_CLOSING) as terminal:
-        terminal.until(ENTERED)
+        terminal.until(b"fleet")
+        terminal.process.send_signal(signal.SIGUSR1)
         assert terminal.ended() == 128 + signal.SIGHUP
         assert restored(terminal.seen)
         assert b"Traceback" not in terminal.seen
@@ -227,3 +228,23 @@ def test_stopped_and_taken_up_again_it_hands_the_terminal_over_and_draws_anew(tm
         os.write(terminal.fd, b"q")
         assert terminal.ended() == 0
         assert restored(terminal.seen)
+
+
+_STOPPED_WHILE_WRITING = """
+import signal
+from textual.app import App
+from hsmctl.screens.signals import handle_signals
+class Writing(App):
+    def on_ready(self):
+        handle_signals(self)
+        with self._driver._writer_thread._queue.mutex:
+            signal.raise_signal(signal.SIGTSTP)
+Writing().run()
+"""
+"""An app that gets SIGTSTP while it has the lock of Textual's output."""
+
+
+def test_stopped_in_the_middle_of_a_frame_it_does_not_hang(tmp_path: Path) -> None:
+    with running(tmp_path, closing=_STOPPED_WHILE_WRITING) as terminal:
+        terminal.until(LEFT, 20)
+        terminal.stopped()
