@@ -6,10 +6,10 @@ It is created with the lab. A lab created by another version of hsmctl is refuse
 from __future__ import annotations
 
 import errno
-import hashlib
 import json
 import secrets
 import socket
+import time
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from ipaddress import IPv4Network
@@ -128,14 +128,14 @@ class LabConfiguration:
         return replace(self, port=port)
 
 
-def create_configuration(lab: LabFolder, options: Options) -> tuple[LabConfiguration, socket.socket]:
+def create_configuration(options: Options) -> tuple[LabConfiguration, socket.socket]:
     """Create the configuration of a new lab and reserve a free network; closing the socket releases it.
 
     Raises:
         Conflict: no network is free.
     """
-    # The search starts at a number derived from the folder, so another lab rarely takes the network of a stopped one.
-    start = int(hashlib.sha256(str(lab.path.resolve()).encode()).hexdigest(), 16) % len(_NETWORKS)
+    # A stopped lab does not hold its network. The clock keeps apart the labs that are created within a few minutes.
+    start = int(time.time()) % len(_NETWORKS)
     for network in (*_NETWORKS[start:], *_NETWORKS[:start]):
         if held := _reserve(network):
             return _new(options, network), held

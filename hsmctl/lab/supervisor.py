@@ -97,7 +97,7 @@ def _open_configuration(lab: LabFolder, options: Options) -> tuple[LabConfigurat
     if configuration:
         configuration.check(options)
         return configuration, reserve_network(configuration)
-    return create_configuration(lab, options)
+    return create_configuration(options)
 
 
 class _Parts:
