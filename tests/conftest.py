@@ -8,11 +8,14 @@ import os
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-settings.register_profile("hsmctl", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
+settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("hsmctl")
 providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
 gc.set_threshold(50_000, 20, 20)  # thousands of tests stay in memory, which makes full collections slow
 os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated EC2, and no test starts an image
+for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
+    os.environ.pop(name, None)  # the caller's choices are not those of the tests
 
 SLOW_FOLDERS = ("tests/recorded/", "tests/lab/", "tests/screens/", "tests/cluster/", "tests/key/")
 

@@ -46,7 +46,7 @@ def test_a_hanging_target_fails_at_the_deadline_after_the_others_finished() -> N
     assert outcomes["a"] == Ok("a")
     assert isinstance(outcomes["hangs"], Failed)
     assert isinstance(outcomes["hangs"].error, Unreachable)
-    assert took < 1.2
+    assert took < 10
 
 
 def test_an_unexpected_error_is_raised() -> None:

@@ -16,6 +16,7 @@ import pytest
 from approval_files import write_bundle, write_key
 from command_run import hsmctl
 from operation_world import BEGUN, with_operation
+from schema_check import validate
 from world import HSMS, NOW, World
 
 import hsmctl as package
@@ -181,14 +182,14 @@ def test_the_answer_of_a_command_matches_its_schema(schema: str, world: Callable
     words = [word.format(folder=tmp_path) for word in COMMANDS[schema]]
     document = hsmctl(here, "-o", "json", *words, folder=tmp_path).document
     assert document["schema"] == f"hsmctl/{schema}"
-    jsonschema.validate(document, json.loads((FOLDER / f"{schema}.json").read_text()))
+    validate(document, schema)
 
 
 def test_a_document_without_a_field_does_not_match(tmp_path: Path) -> None:
     document = hsmctl(World(), "hsm", "list", "-o", "json", folder=tmp_path).document
     del document["data"][0]["zone"]
     with pytest.raises(jsonschema.ValidationError):
-        jsonschema.validate(document, json.loads((FOLDER / "hsm.list@1.json").read_text()))
+        validate(document, "hsm.list@1")
 
 
 if __name__ == "__main__":

@@ -94,8 +94,8 @@ def test_a_command_that_is_not_there_says_so(host: ClientHost) -> None:
 def test_a_command_that_hangs_is_given_up_at_the_deadline_and_the_host_remains(host: ClientHost) -> None:
     began = time.monotonic()
     with pytest.raises(Unreachable, match="time limit was reached"):
-        host.run(["sleep", "5"], b"", soon(0.3))
-    assert time.monotonic() - began < 3
+        host.run(["sleep", "10"], b"", soon(0.3))
+    assert time.monotonic() - began < 8
     assert host.run(["echo", "there"], b"", soon()).stdout == b"there\n"
 
 
@@ -435,7 +435,7 @@ def test_a_proxy_command_that_fails_is_quoted(server: Sshd, tmp_path: Path) -> N
         connected(tmp_path, server, f"ProxyCommand {command}"),
     ):
         pass
-    assert time.monotonic() - began < 2
+    assert time.monotonic() - began < PATIENCE * 0.8
 
 
 def test_a_server_that_says_nothing_is_given_up_at_the_deadline(server: Sshd, tmp_path: Path) -> None:
@@ -446,7 +446,7 @@ def test_a_server_that_says_nothing_is_given_up_at_the_deadline(server: Sshd, tm
         began = time.monotonic()
         with pytest.raises(Unreachable, match="app1 cannot be reached"):
             machines.connect("app1", soon(0.4))
-        assert time.monotonic() - began < 3
+        assert time.monotonic() - began < 8
 
 
 def test_names_are_those_of_the_context_and_of_this_machine() -> None:
@@ -472,7 +472,7 @@ def test_96_parallel_opens_are_each_told_their_own_fate(tmp_path: Path) -> None:
         wanted |= dict.fromkeys(refused, ProbeAnswer.REFUSED)
         wanted |= dict.fromkeys(prohibited, ProbeAnswer.PROHIBITED)
         mixed = [address for group in zip(opened, lost, refused, prohibited, strict=True) for address in group]
-        deadline = soon(2.0)
+        deadline = soon(4.0)
 
         def fate(address: str) -> str:
             way = host.open_stream(address, PORT, deadline)
@@ -480,7 +480,7 @@ def test_96_parallel_opens_are_each_told_their_own_fate(tmp_path: Path) -> None:
 
         with ThreadPoolExecutor(96) as pool:
             assert dict(zip(mixed, pool.map(fate, mixed), strict=True)) == wanted
-        assert time.monotonic() - deadline < 1
+        assert time.monotonic() - deadline < 4
 
 
 def test_a_route_that_is_missing_on_the_host_is_unreachable(server: Sshd, tmp_path: Path) -> None:

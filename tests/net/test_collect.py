@@ -127,7 +127,7 @@ def test_a_time_out_is_missing_data_but_not_denied() -> None:
 
     document = scenario("same-vpc")
     ends = Endpoints(cluster=cluster_of(document), clients=load(document).clients)
-    service = replace(collector(Hanging(document["snapshot"])), seconds=0.3)
+    service = replace(collector(Hanging(document["snapshot"])), seconds=1.5)
     found = service.collect(ends)
     release.set()
     assert [(hole.kind, hole.denied) for hole in found.holes] == [(NetworkKind.NETWORK_ACLS, False)]

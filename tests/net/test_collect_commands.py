@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import stat
 from pathlib import Path
 from typing import Any
 
-import jsonschema
 import pytest
 from command_run import hsmctl
 from connectivity import scenario, snapshot_file
 from net_cli import net, world_of
 from network_world import SnapshotNetwork
+from schema_check import validate
 from world import World
 
 from hsmctl.app import Hsmctl
@@ -21,8 +20,6 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.net.rules.aws_query import NetworkKind
-
-SCHEMA = json.loads((Path(__file__).parents[1] / "data" / "schemas" / "net.collect@1.json").read_text())
 
 
 def explained(file: str) -> Any:
@@ -99,7 +96,7 @@ def test_the_output_format_of_collect_stands_before_the_noun(tmp_path: Path) -> 
     world = world_of(scenario("same-vpc"))
     words = ("-o", "json", "net", "collect", "--client", "eni-app", "-o", str(tmp_path / "net.json"))
     document = hsmctl(world, *words, folder=tmp_path).document
-    jsonschema.validate(document, SCHEMA)
+    validate(document, "net.collect@1")
     assert document["data"]["calls"] > 0
     help_text = hsmctl(world, "net", "collect", "--help").out
     assert "--out FILE" in help_text

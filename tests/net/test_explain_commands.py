@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import jsonschema
 import pytest
 from command_run import hsmctl
 from connectivity import NAMES, Document, scenario, snapshot_file
 from net_cli import written
+from schema_check import validate
 from world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.root import run
 
-SCHEMA = json.loads((Path(__file__).parents[1] / "data" / "schemas" / "net.explain@1.json").read_text())
 EXITS = {"REACHABLE": 0, "BLOCKED": 1, "DEGRADED": 6, "UNKNOWN": 3}
 SECRET = "hunter2-psk"
 
@@ -26,7 +24,7 @@ def explain(*arguments: str, world: World | None = None) -> Any:
     """The document and the exit code."""
     ran = hsmctl(world or World(), "net", "explain", *arguments, "-o", "json")
     assert ran.err == ""
-    jsonschema.validate(ran.document, SCHEMA)
+    validate(ran.document, "net.explain@1")
     assert ran.document["data"]["exit"] == ran.code
     return ran.document["data"]
 

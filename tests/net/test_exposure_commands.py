@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
-import jsonschema
 import pytest
 from command_run import hsmctl
 from connectivity import NAMES, Document, row, scenario, snapshot_file
 from net_cli import net, world_of, written
 from network_world import SnapshotNetwork
+from schema_check import validate
 from world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 
-SCHEMA = json.loads((Path(__file__).parents[1] / "data" / "schemas" / "net.exposure@1.json").read_text())
-
 
 def exposure(tmp_path: Path, document: Document, *arguments: str) -> Any:
     ran = hsmctl(World(), "net", "exposure", "--from-snapshot", written(tmp_path, document), *arguments, "-o", "json")
-    jsonschema.validate(ran.document, SCHEMA)
+    validate(ran.document, "net.exposure@1")
     assert ran.document["data"]["exit"] == ran.code
     return ran.document["data"]
 

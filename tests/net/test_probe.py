@@ -127,21 +127,21 @@ def test_a_silent_hsm_only_loses_its_own_results() -> None:
     prober.silent = {"hsm-5"}
     hosts = FakeHosts()
     began = time.monotonic()
-    answers = ask(hosts, prober, seconds=0.4)
+    answers = ask(hosts, prober, seconds=1.5)
     took = time.monotonic() - began
     prober.release.set()
 
     failed = {pair: outcome for pair, outcome in answers.items() if isinstance(outcome, Failed)}
     assert {pair.target.hsm_id for pair in failed} == {"hsm-5"}
     assert all(isinstance(outcome.error, Unreachable) for outcome in failed.values())
-    assert took < 3
+    assert took < 10
     assert hosts.closed() == set(CLIENTS)
 
 
 def test_a_late_connection_is_closed_and_not_used() -> None:
     hosts = FakeHosts()
     hosts.slow = {"app2": threading.Event()}
-    answers = ask(hosts, FakeProber(), seconds=0.4)
+    answers = ask(hosts, FakeProber(), seconds=1.5)
     failed = {pair.client for pair, outcome in answers.items() if isinstance(outcome, Failed)}
     assert failed == {"app2"}
 

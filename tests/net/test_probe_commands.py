@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-import jsonschema
 import pytest
 from command_run import Ran, hsmctl
 from connectivity import Document, scenario, snapshot_file
 from hsm_port import certified, listening, new_address, tls
 from net_cli import net, world_of, written
 from network_world import SnapshotNetwork
+from schema_check import validate
 from sshd import make_key, prepared, public, running
 from world import ACCOUNT, World
 
@@ -27,7 +26,6 @@ from hsmctl.host.ports import ClientHost, CommandResult
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget
 from hsmctl.net.probe import ProbeService
 
-SCHEMA = json.loads((Path(__file__).parents[1] / "data" / "schemas" / "net.probe@1.json").read_text())
 APP1 = ClientEntry(name="app1", host="app1", source="eni-c")
 APP2 = ClientEntry(name="app2", host="app2")
 
@@ -91,7 +89,7 @@ def prepared_world(name: str = "transit-zone") -> tuple[World, FakeHosts]:
 
 def rows(world: World, folder: Path, *arguments: str, clients: tuple[ClientEntry, ...] = (APP1,)) -> Any:
     ran = net(world, folder, "probe", *arguments, "-o", "json", clients=clients)
-    jsonschema.validate(ran.document, SCHEMA)
+    validate(ran.document, "net.probe@1")
     assert ran.document["data"]["exit"] == ran.code
     return ran.document
 

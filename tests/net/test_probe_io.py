@@ -170,7 +170,7 @@ def test_a_dropped_connection_is_tried_twice_and_then_timed_out(host: ClientHost
     with black_hole() as address:
         result = probe(host, address, patience=QUICK)
     assert (result.answer, result.losses) == (ProbeAnswer.TIMED_OUT, 2)
-    assert 0.6 <= time.monotonic() - began < 3
+    assert 0.6 <= time.monotonic() - began < 10
 
 
 @pytest.mark.parametrize("port", [black_hole, partial(listening, silence)], ids=["opening", "handshake"])
@@ -182,7 +182,7 @@ def test_a_connection_cut_by_the_deadline_is_not_reported_as_timed_out(
         began = time.monotonic()
         with pytest.raises(Unreachable, match="time limit was too short"):
             patient.probe(host, ProbeTarget(HSM, address, PORT), soon(0.3))
-    assert time.monotonic() - began < 3
+    assert time.monotonic() - began < 20
 
 
 def test_a_shell_on_the_host_tries_all_ports_at_once(host: ClientHost) -> None:

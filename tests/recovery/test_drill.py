@@ -1,19 +1,17 @@
 """A drill says exactly what did not come back, and deletes what it created and nothing else."""
 
-import json
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
 
-import jsonschema
 import pytest
 from drill_world import BACKUP, CONFIRM, TEMPORARY, Crash, DrillWorld, reported
+from schema_check import validate
 from world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.change.rules.hold import Hold
-from hsmctl.cli.commands.help import SCHEMAS
 from hsmctl.cluster.rules.creation_checks import Quota
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 
@@ -43,7 +41,7 @@ def test_a_good_backup_passes_with_both_kinds_of_cloudhsm_cli(world, own_file, h
     ran = world.drill("-o", "json")
     assert ran.document["data"]["says"] == "5 keys seen as crypto_user and 3 users came back (reported)"
     assert (ran.code, world.plane.bought, world.left()) == (0, 1 + hsms, set())
-    jsonschema.validate(ran.document, json.loads((SCHEMAS / "backup.drill@1.json").read_text()))
+    validate(ran.document, "backup.drill@1")
 
 
 def test_the_cost_is_shown_before_the_confirmation(world):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import ssl
 import threading
@@ -21,13 +22,13 @@ from cryptography.x509.oid import NameOID
 PORT = 2223
 Serve = Callable[[socket.socket], None]
 """What a listener does with a connection."""
-_numbers = count(1)
+_numbers = count(2_000 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 60_000)
 
 
 def new_address() -> str:
-    """A loopback address without a listener."""
+    """A loopback address without a listener, which neither a lab nor another process of this test run uses."""
     number = next(_numbers)
-    address = f"127.93.{number // 250}.{number % 250 + 1}"
+    address = f"127.253.{number // 250}.{number % 250 + 1}"
     try:
         socket.create_server((address, PORT)).close()
     except OSError:  # another test run uses it

@@ -14,9 +14,9 @@ from contextlib import ExitStack, chdir, contextmanager
 from pathlib import Path
 from threading import Lock
 
-import jsonschema
 import pytest
 from command_run import SCRATCH, Ran, hsmctl
+from schema_check import validate
 from softhsm_token import MODULE, PASSWORD, USER, make_token
 from world import World
 
@@ -30,7 +30,6 @@ from hsmctl.token.io.agent_tokens import AgentTokens
 from hsmctl.token.ports import Login, Token
 from hsmctl.token.rules.replica import Replica
 
-SCHEMAS = Path(__file__).parents[1] / "data" / "schemas"
 LOGIN = Login(USER, Secret(PASSWORD))
 _LONG = 600.0
 
@@ -96,7 +95,7 @@ class TokenWorld(World):
         ran = hsmctl(self, *words, context=context, folder=self.folder, terminal=terminal)
         if "json" in words and ran.out:
             name = ran.document["schema"].removeprefix("hsmctl/")
-            jsonschema.validate(ran.document, json.loads((SCHEMAS / f"{name}.json").read_text()))
+            validate(ran.document, name)
         return ran
 
     def ok(self, *words: str) -> Ran:

@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 import botocore.session
 import certificates
-import jsonschema
 from botocore.awsrequest import AWSResponse
 from botocore.config import Config
 from botocore.exceptions import ReadTimeoutError
@@ -18,11 +17,11 @@ from command_run import hsmctl
 from cryptography.hazmat.primitives.asymmetric import ec
 from memory_clients import ADMIN_PASSWORD
 from safety_check_data import FakeGrounds
+from schema_check import validate
 from world import ACCOUNT, CLUSTER, NOW, REGION, World, lab_context, three_hsms
 
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.secret import Secret
-from hsmctl.cli.commands.help import SCHEMAS
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.kms.io.keys import AwsKmsKeys
@@ -153,8 +152,7 @@ class KmsWorld(World):
     def data(self, line, code=0):
         """The data of a command's JSON answer, checked against its schema."""
         document = self.run(f"{line} -o json", code).document
-        schema = json.loads((SCHEMAS / f"{document['schema'].removeprefix('hsmctl/')}.json").read_text())
-        jsonschema.Draft202012Validator(schema).validate(document)
+        validate(document, document["schema"].removeprefix("hsmctl/"))
         return document["data"]
 
     def connected(self):

@@ -121,7 +121,7 @@ def free_port() -> int:
 
 
 def _wait_until_listening(server: Sshd, process: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 30
     while time.monotonic() < deadline and process.poll() is None:
         try:
             socket.create_connection(("127.0.0.1", server.port)).close()

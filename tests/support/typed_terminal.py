@@ -45,7 +45,7 @@ def typed(
             answered = len(text)
             os.write(master, f"{reply}\n".encode())
     os.close(master)
-    return Typed(process.wait(5), text.replace("\r\n", "\n"))
+    return Typed(process.wait(30), text.replace("\r\n", "\n"))
 
 
 def _own(terminal: int) -> Callable[[], object]:

@@ -5,13 +5,12 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-import jsonschema
 import pytest
+from schema_check import validate
 from team_world import SHARED
 from world import CLUSTER, lab_context
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.commands.help import SCHEMAS
 from hsmctl.team.io import s3_bucket
 
 CHANGES = [("unlock", CLUSTER, "--reason", "stuck"), ("offline", "--reason", "outage")]
@@ -21,7 +20,7 @@ CHANGES = [("unlock", CLUSTER, "--reason", "stuck"), ("offline", "--reason", "ou
 def test_an_answer_matches_its_schema(machine, run, words):
     with machine("a").ports.locks.hold(CLUSTER):
         document = run("b", "team", *words, "-o", "json").document
-    jsonschema.validate(document, json.loads((SCHEMAS / f"team.{words[0]}@1.json").read_text()))
+    validate(document, f"team.{words[0]}@1")
 
 
 @pytest.mark.parametrize("words", CHANGES)

@@ -182,7 +182,7 @@ class TestModule(TokensContract):
         with (
             world.open(),
             pytest.raises(Unreachable, match="waiting for another process"),
-            world.open(seconds=5 * SOON),
+            world.open(seconds=10 * SOON),
         ):
             pass
         with world.open() as token:
