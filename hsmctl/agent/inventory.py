@@ -71,6 +71,10 @@ class Module:
         self.call("C_GetInfo", info)
         return _text(info.raw[2:34])
 
+    def is_softhsm(self) -> bool:
+        """Whether the initialized library is SoftHSM."""
+        return self.manufacturer().startswith("SoftHSM")
+
     def slots(self) -> list[Slot]:
         """Every slot that holds a token."""
         count = _WORD()

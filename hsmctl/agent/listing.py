@@ -1,14 +1,13 @@
 """The bulk listing through several parallel sessions.
 
 CloudHSM answers every C_GetAttributeValue with a request to an HSM and caches nothing: 16,000 keys mean 16,000 round
-trips, one after the other in a single session. SoftHSM opens files. Do not use this in a process that lists many
-tokens. Standard library only: this file is sent to client hosts with inventory.py.
+trips, one after the other in a single session. SoftHSM's sessions only wait for each other, so it gets one. Do not use
+this in a process that lists many tokens. Standard library only: this file is sent to client hosts with inventory.py.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -27,6 +26,9 @@ def inventory(
     module: Module, session: ModuleSession, _args: Mapping[str, Any], few: int = _FEW
 ) -> Iterator[list[dict[str, Any]]]:
     """Every token object as `Module.batches` lists it; no session reads while a batch is sent."""
+    if module.is_softhsm():
+        yield from module.batches(session, _PAGE)
+        return
     with _parallel_reader(module, session, few) as read:
         yield from module.batches(session, _PAGE, read)
 
@@ -38,6 +40,8 @@ LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
 @contextmanager
 def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterator[ReadPage]:
     """Read pages in parallel. The additional sessions are opened for the first long page and closed at the end."""
+    from concurrent.futures import ThreadPoolExecutor
+
     readers, others = [module.reader(session)], list[ModuleSession]()
 
     def read(page: list[int]) -> list[dict[str, Any] | None]:

@@ -61,7 +61,7 @@ def start_module(path: str, lock: int) -> Module:
     module = Module(path)
     held = _locked(lock, fcntl.LOCK_NB)
     module.initialize()
-    if not module.manufacturer().startswith("SoftHSM"):
+    if not module.is_softhsm():
         os.close(lock)
     elif not held:
         module.finalize()

@@ -9,7 +9,6 @@ from __future__ import annotations
 import ctypes
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused, ckr_name
@@ -161,6 +160,8 @@ def _word(value: int) -> object:
 
 def _measure(works: list[_Work], seconds: float) -> dict[str, object]:
     """Run all work in parallel until the time is up; a single piece of work runs without an additional thread."""
+    from concurrent.futures import ThreadPoolExecutor
+
     for work in works:
         _repeat(work, 0, 0)
     began = time.monotonic()

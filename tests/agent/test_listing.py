@@ -17,6 +17,8 @@ from hsmctl.agent.inventory import Module, ModuleSession
 class Waiting(Module):
     """A module that reads objects only while `sessions` sessions ask at the same time."""
 
+    vendor = "Marvell"
+
     def __init__(self, sessions: int) -> None:
         super().__init__(MODULE)
         self.opened: list[ModuleSession] = []
@@ -25,6 +27,9 @@ class Waiting(Module):
         self._together = threading.Barrier(sessions, timeout=20)
         self.functions["C_GetAttributeValue"] = self._read
         self.asked: set[int] = set()
+
+    def manufacturer(self) -> str:
+        return self.vendor
 
     def _read(self, session: int, handle: int, template: object, count: int) -> int:
         if session not in self.asked:
@@ -56,7 +61,7 @@ class Full(Waiting):
 def first(asking: Asking, module: Module) -> ModuleSession:
     """A session on a token with enough objects for several sessions."""
     for label in ("6c31", "6c32"):
-        asking.ok("generate", kind="rsa", size="2048", label=label, id="", extractable=False, attributes={})
+        asking.ok("generate", kind="ec", size="P-256", label=label, id="", extractable=False, attributes={})
     return module.open(next(slot.slot_id for slot in module.slots() if slot.label == "replica"))
 
 
@@ -78,6 +83,14 @@ def test_few_objects_are_read_in_one_session(module: Module, first: ModuleSessio
     watched = Waiting(1)
 
     assert list(listing.inventory(watched, first, {}, few=1000)) == list(module.batches(first, 400))
+    assert watched.opened == []
+
+
+def test_softhsm_is_read_in_one_session(module: Module, first: ModuleSession) -> None:
+    watched = Waiting(1)
+    watched.vendor = module.manufacturer()
+
+    assert list(listing.inventory(watched, first, {}, few=1)) == list(module.batches(first, 400))
     assert watched.opened == []
 
 

@@ -103,8 +103,7 @@ def verify_signatures(
     """Verify every signature against the public keys of all replicas, and replace it by a comparable digest.
 
     A signature that matches no public key counts as a different key if another replica's signature matches; otherwise
-    the
-        key is unproven, with the reason.
+    the key is unproven, with the reason.
     """
     readings = tuple(readings)
     inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
