@@ -131,6 +131,7 @@ def _serve(lab: LabFolder, options: Options) -> None:
 
     from hsmctl.lab.supervisor import run
 
+    gc.set_threshold(20_000, 20, 20)  # moto's modules and tables are millions of objects that stay
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process holds passwords
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", level=logging.INFO)
     run(lab, options, _announce)

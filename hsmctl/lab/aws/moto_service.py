@@ -46,8 +46,14 @@ class MotoService:
         self._prepared = False
         self._used: set[str] = set()
 
+    def warm_up(self) -> None:
+        """Open moto and prepare its services, so that the first request does not have to wait."""
+        with self._lock:
+            self.open_moto()
+            self._prepare_all()
+
     def open_moto(self) -> None:
-        """Import moto and repeat the journal, so that the first request does not have to wait."""
+        """Import moto and repeat the journal, once."""
         with self._lock:
             if self._dispatcher is None:
                 self._open()

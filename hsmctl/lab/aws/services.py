@@ -89,6 +89,6 @@ def import_moto_when_idle(rest: MotoService, last_call: Callable[[], float], sto
                 return
             if time.monotonic() - last_call() >= _QUIET_SECONDS:
                 break
-        rest.open_moto()
+        rest.warm_up()
 
     threading.Thread(target=run, name="warm-up", daemon=True).start()
