@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from operator import attrgetter
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
@@ -190,7 +189,7 @@ def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope
 
 def _sessions(inventory: Inventory) -> int:
     """The number of session keys."""
-    return sum(map(attrgetter("session"), inventory.keys))
+    return sum(1 for key in inventory.keys if key.session)
 
 
 def _inventories(readings: Sequence[Reading]) -> list[Inventory]:
