@@ -22,6 +22,7 @@ from typing import Any, BinaryIO, NoReturn
 
 import boto3
 import botocore.loaders
+import botocore.session
 
 import hsmctl
 
@@ -40,6 +41,8 @@ def preload() -> None:
     for name in ("cryptography.x509", "hsmctl.__main__"):
         importlib.import_module(name)
     botocore.loaders.create_loader = functools.cache(botocore.loaders.create_loader)  # each reads 10 MB of JSON
+    if caches := sys.modules.get("hsmctl.aws.sdk_caches"):
+        boto3.setup_default_session(botocore_session=caches.with_shared_caches(botocore.session.Session()))
     for name in ("cloudhsmv2", "cloudtrail", "cloudwatch", "ec2", "kms", "logs", "sts"):
         boto3.client(name, region_name="us-east-1", aws_access_key_id="none", aws_secret_access_key="none")
     gc.freeze()  # what is shared between the processes stays shared
