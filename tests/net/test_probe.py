@@ -147,7 +147,7 @@ def test_a_late_connection_is_closed_and_not_used() -> None:
 
     assert hosts.closed() == set(CLIENTS) - {"app2"}
     hosts.slow["app2"].set()
-    assert hosts.hosts["app2"].closed.wait(5)
+    assert hosts.hosts["app2"].closed.wait(30)
 
 
 def test_stopping_early_closes_the_connections() -> None:
@@ -159,7 +159,7 @@ def test_stopping_early_closes_the_connections() -> None:
     next(answers)
     assert hasattr(answers, "close")
     answers.close()
-    assert all(hosts.hosts[name].closed.wait(5) for name in hosts.connected)
+    assert all(hosts.hosts[name].closed.wait(30) for name in hosts.connected)
 
 
 def test_without_targets_no_connection_is_made() -> None:

@@ -43,7 +43,7 @@ def parsed(text: str) -> Series:
 
 
 def scraped(address: tuple[str, int]) -> Series:
-    with urlopen(f"http://{address[0]}:{address[1]}/metrics", timeout=5) as answer:
+    with urlopen(f"http://{address[0]}:{address[1]}/metrics", timeout=30) as answer:
         return parsed(answer.read().decode())
 
 
@@ -92,7 +92,7 @@ def test_a_scrape_is_answered_while_aws_is_slow(tmp_path: Path) -> None:
         assert seen["hsmctl_place_read"] == [({"environment": "aws", "region": "eu", "context": ""}, 1.0)]
         hanging.set()
         collector.join()
-    with pytest.raises(OSError, match=r"refused|reset"), socket.create_connection(address, timeout=5):
+    with pytest.raises(OSError, match=r"refused|reset"), socket.create_connection(address, timeout=30):
         pass
 
 

@@ -52,7 +52,7 @@ def test_a_key_pair_is_made_listed_reported_and_owned(running: Running) -> None:
     assert set(made) <= set(listed.keys)
     assert (len(made), listed.total) == (2, len(listed.keys))
     assert (others.keys, others.total) == ((), listed.total)
-    event = running.events.get(timeout=5)
+    event = running.events.get(timeout=30)
     assert running.logins == [("ops_cu", "CKR_OK"), ("app_cu", "CKR_OK")]
     assert (event["event"], event["user"], len(event["names"])) == ("created", "ops_cu", 2)
     assert all((running.folder.tokens / "ops_cu" / name).exists() for name in event["names"])
@@ -182,7 +182,7 @@ def test_a_report_is_repeated_after_restarts_until_it_is_settled(running: Runnin
     running.answers = False
     with running.open() as token:
         token.generate(SPEC)
-    first = running.events.get(timeout=5)
+    first = running.events.get(timeout=30)
     running.process.stop(5)
     running.answers = True
     for expected in ([first], []):

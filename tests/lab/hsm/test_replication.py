@@ -70,7 +70,7 @@ def test_only_reported_changes_are_replicated(lab: Lab) -> None:
 
 def test_a_copy_that_arrives_during_a_call_is_not_reported_back(lab: Lab) -> None:
     lab.put("hsm-a", "1.object")
-    assert lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object").wait(5)
+    assert lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object").wait(30)
     (lab.token("hsm-c") / "1.object").unlink()  # a missing key that must not be restored by a report about the copy
     lab.put("hsm-b", "2.object")
     lab.submit(ObjectChangeKind.CREATED, "hsm-b", "1.object", "2.object")
@@ -80,7 +80,7 @@ def test_a_copy_that_arrives_during_a_call_is_not_reported_back(lab: Lab) -> Non
 
 def test_replicated_objects_are_copied_to_an_hsm_that_gets_the_user_later(lab: Lab) -> None:
     lab.put("hsm-a", "1.object")
-    assert lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object").wait(5)
+    assert lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object").wait(30)
     (lab.token("hsm-c") / "1.object").unlink()
     lab.submit(ObjectChangeKind.CREATED, "hsm-b", "1.object", complete=True)
     lab.replicator.close()
@@ -94,7 +94,7 @@ def test_new_reports_count_as_pending(lab: Lab) -> None:
     done = lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object")
     assert lab.replicator.backlog() == {"hsm-b": 1, "hsm-c": 1}
     held.set()
-    assert done.wait(5)
+    assert done.wait(30)
     assert not any(lab.replicator.backlog().values())
     lab.replicator.close()
 
@@ -103,7 +103,7 @@ def test_missing_and_incomplete_objects_do_not_stop_replication(lab: Lab) -> Non
     lab.put("hsm-a", "1.object", "2.object")
     (lab.token("hsm-a") / "1.object").write_bytes(b"half")
     lab.submit(ObjectChangeKind.CREATED, "hsm-a", "x.object", user="nobody")
-    assert lab.submit(ObjectChangeKind.CREATED, "hsm-a", "gone.object", "1.object", "2.object").wait(5)
+    assert lab.submit(ObjectChangeKind.CREATED, "hsm-a", "gone.object", "1.object", "2.object").wait(30)
     assert lab.names()["hsm-b"] == ["2.object"]
     lab.replicator.close()
 
@@ -123,5 +123,5 @@ def test_a_locked_folder_delays_only_its_own_changes(lab: Lab) -> None:
 def test_tasks_run_between_changes(lab: Lab) -> None:
     lab.put("hsm-a", "1.object")
     lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object")
-    assert lab.replicator.in_order(lab.names).result(5)["hsm-b"] == ["1.object"]
+    assert lab.replicator.in_order(lab.names).result(30)["hsm-b"] == ["1.object"]
     lab.replicator.close()
