@@ -180,11 +180,11 @@ def test_a_frame_nobody_takes_does_not_change_how_it_ends(how: list[str], code: 
 _CLOSING = """
 import os, signal, sys
 from hsmctl.__main__ import main
-signal.signal(signal.SIGUSR1, lambda *_: os.close(0))
+signal.signal(signal.SIGUSR1, lambda *_: os.dup2(os.open("/", os.O_PATH), 0))
 sys.argv = ["hsmctl", "ui"]
 main()
 """
-"""A program that runs hsmctl and closes its standard input on SIGUSR1."""
+"""A program that runs hsmctl and closes its standard input on SIGUSR1; the next opened file must not take its place."""
 
 
 @pytest.mark.parametrize("how", ["closed", "empty"])
