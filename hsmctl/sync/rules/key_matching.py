@@ -1,14 +1,14 @@
 """Matches the token keys of several replicas by their identity.
 
-Nearly all keys are equal everywhere. They are found by comparing whole dictionaries; only the rest is looked at key by
-key and replica by replica.
+Nearly all keys are equal everywhere. Clones even list them in the same order, so whole listings are compared first,
+then whole dictionaries; only the rest is looked at key by key and replica by replica.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
-from itertools import filterfalse
+from itertools import filterfalse, pairwise
 from operator import attrgetter
 
 from hsmctl.base.evidence import Ok
@@ -19,16 +19,14 @@ from hsmctl.token.rules.replica import Inventory, Reading
 
 def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identity]]:
     """The keys that every inventory has exactly once and with the same values, and the identities of all others."""
-    first: Mapping[Identity, Key] | None = None
+    if not inventories:
+        return [], set()
     others: set[Identity] = set()
-    for inventory in inventories:
-        keys = {key.identity: key for key in inventory.keys if not key.session}
-        first = keys if first is None else first
-        if len(keys) < len(inventory.keys):
-            others.update(_repeated(inventory))
-        if keys != first:
+    first = _by_identity(inventories[0], others)
+    for before, inventory in pairwise(inventories):
+        if inventory.keys != before.keys and (keys := _by_identity(inventory, others)) != first:
             others.update(_unequal(first, keys))
-    return [key for identity, key in (first or {}).items() if identity not in others], others
+    return [key for identity, key in first.items() if not others or identity not in others], others
 
 
 def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
@@ -40,6 +38,14 @@ def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mappi
             if holdings := table.get(key.identity):
                 holdings[place] = (*(holdings[place] or ()), key)
     return table
+
+
+def _by_identity(inventory: Inventory, repeated: set[Identity]) -> Mapping[Identity, Key]:
+    """The token keys by their identity; an identity that several of them have is added to `repeated`."""
+    keys = {key.identity: key for key in inventory.keys if not key.session}
+    if len(keys) < len(inventory.keys):
+        repeated.update(_repeated(inventory))
+    return keys
 
 
 def _token_keys(inventory: Inventory) -> Iterator[Key]:
