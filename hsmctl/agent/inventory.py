@@ -146,7 +146,7 @@ class Module:
 
     def call(self, name: str, *arguments: object, expected: tuple[int, ...] = (0,)) -> int:
         """Call a function, with numbers as CK_ULONG; raises Refused for an unexpected return value."""
-        value = self.functions[name](*(_WORD(value) if isinstance(value, int) else value for value in arguments))
+        value = self.functions[name](*[_WORD(value) if isinstance(value, int) else value for value in arguments])
         if value not in expected:
             raise Refused(ckr_name(value), f"{name} failed")
         return value

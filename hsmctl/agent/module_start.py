@@ -10,6 +10,7 @@ import fcntl
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.conversation import Conversation, serve
@@ -29,7 +30,10 @@ def answer_requests(
             write_frame(write, refused.reply(request.get("id")))
         return
     try:
-        serve(read_exactly, write, converse(module))
+        with suppress(SystemExit):  # raised for SIGTERM
+            serve(read_exactly, write, converse(module))
+        if module.is_softhsm():
+            os._exit(0)  # it has nothing left to write, and would only free its objects one by one
     except (Malformed, OSError) as error:
         sys.exit(f"the conversation ended: {error}")
     finally:

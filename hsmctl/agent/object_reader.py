@@ -10,6 +10,8 @@ import hashlib
 import struct
 import sys
 from collections.abc import Callable, Mapping
+from functools import lru_cache
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused, ckr_name, numbers
@@ -62,7 +64,8 @@ _BARE_POINTS = (57, 65, 97, 133)
 """Lengths of uncompressed points on P-224, P-256 (and secp256k1), P-384 and P-521, without an OCTET STRING."""
 _ABOUT_THE_OBJECT = (0x000, 0x011, 0x012, 0x013, 0x150, _CKR_OBJECT_HANDLE_INVALID)
 """CKR_OK, CKR_ATTRIBUTE_SENSITIVE, _TYPE_INVALID, _VALUE_INVALID, CKR_BUFFER_TOO_SMALL: others may be valid."""
-_NO_VALUES: dict[str, bytes | None] = dict.fromkeys(_VALUES)
+_NO_VALUES: dict[str, bytes | None] = dict.fromkeys((*_VALUES, "value"))
+_FORM_VALUES = itemgetter("class", "key_type", "value_len", "ec_params")
 
 
 class _Layout(NamedTuple):
@@ -110,25 +113,17 @@ class ObjectReader:
             values.update(
                 {name: self._read_single(handle, _VALUES[name]) for name in ("class", "key_type", "value_len")}
             )
-        object_class, key_type = _number(values["class"]), _number(values["key_type"])
-        if values["ec_params"] in _ED25519:  # CloudHSM reports CKK_EC
-            key_type = _CKK_EDWARDS
-        elif key_type == CKK_CLOUDHSM_ML_DSA:
-            key_type = _CKK_ML_DSA
-        kind, parts = _FINGERPRINTS.get((object_class, key_type), ("", ()))
+        object_class, key_type, bits, kind, parts = _form(_FORM_VALUES(values))
         for name in ("id", "label", *parts):
             if values[name] is None:
-                values[name] = self._read_single(handle, _VALUES[name])
-        if object_class == _CKO_CERTIFICATE:
-            kind, parts = "public", ("value",)
-            values["value"] = self._read_single(handle, _CKA_VALUE)
-        length, modulus = _number(values["value_len"]), values["modulus"]
+                values[name] = self._read_single(handle, _CKA_VALUE if name == "value" else _VALUES[name])
+        modulus = values["modulus"]
         return {
             "class": object_class,
             "key_type": key_type,
             "id": (values["id"] or b"").hex(),
             "label": (values["label"] or b"").hex(),
-            "bits": length * 8 if length else int.from_bytes(modulus or b"", "big").bit_length() or None,
+            "bits": bits or (modulus and int.from_bytes(modulus, "big").bit_length()) or None,
             "ec_params": (values["ec_params"] or b"").hex() or None,
             "attributes": attributes,
             "unknown": unknown,
@@ -176,6 +171,19 @@ class ObjectReader:
         if value not in _ABOUT_THE_OBJECT:
             raise Refused(ckr_name(value), "C_GetAttributeValue failed")
         return value
+
+
+@lru_cache(maxsize=256)
+def _form(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None, int, str, tuple[str, ...]]:
+    """Class, key type and bits, then the fingerprint's kind and attributes, for these _FORM_VALUES."""
+    object_class, key_type, length = map(_number, values[:3])
+    if values[3] in _ED25519:  # CloudHSM reports CKK_EC
+        key_type = _CKK_EDWARDS
+    elif key_type == CKK_CLOUDHSM_ML_DSA:
+        key_type = _CKK_ML_DSA
+    fingerprint = _FINGERPRINTS.get((object_class, key_type), ("", ()))
+    kind, parts = ("public", ("value",)) if object_class == _CKO_CERTIFICATE else fingerprint
+    return object_class, key_type, 8 * (length or 0), kind, parts
 
 
 def _number(value: bytes | None) -> int | None:

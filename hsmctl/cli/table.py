@@ -45,8 +45,8 @@ def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width:
     heads = [column for column, _ in shown]
     if width is not None and not wide:
         _shrink(heads, widths, width)
-    lines = zip(*((column.title, *texts) for column, texts in shown), strict=True)
-    return [_line(heads, widths, texts) for texts in lines]
+    padded = [_padded(column, texts, width) for (column, texts), width in zip(shown, widths, strict=True)]
+    return [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
 
 
 def details(pairs: Sequence[tuple[str, str]]) -> list[str]:
@@ -94,10 +94,10 @@ def _fitted(text: str, width: int) -> str:
     return fitted
 
 
-def _line(columns: Sequence[Column[T]], widths: Sequence[int], texts: Sequence[str]) -> str:
-    padded = []
-    for column, width, text in zip(columns, widths, texts, strict=True):
-        fitted = _fitted(text, width) if column.shrinks else text
-        space = " " * (width - display_width(fitted))
-        padded.append(space + fitted if column.right else fitted + space)
-    return _GAP.join(padded).rstrip()
+def _padded(column: Column[T], cells: Sequence[str], width: int) -> list[str]:
+    """Title and cells of a column, each with this number of terminal columns."""
+    pad, texts = str.rjust if column.right else str.ljust, [column.title, *cells]
+    if all(map(str.isascii, texts)) and max(map(len, texts)) <= width:
+        return [pad(text, width) for text in texts]
+    fitted = [_fitted(text, width) for text in texts]
+    return [pad(text, width + len(text) - display_width(text)) for text in fitted]

@@ -7,7 +7,6 @@ Ratios of runs taken in turn. Two processes have a SoftHSM folder each: it stand
 
 import os
 import resource
-import shutil
 import statistics
 import subprocess
 import sys
@@ -21,6 +20,8 @@ from pathlib import Path
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.secret import Secret
+from hsmctl.lab.hsm.new_objects import new_objects
+from hsmctl.lab.hsm.softhsm import TOKEN_KEY_BYTES, make_token, token_object, write_object
 from hsmctl.token.io.agent_tokens import AgentTokens
 from hsmctl.token.ports import Login, Token
 from hsmctl.token.rules.benchmarks import BENCHES, together
@@ -50,10 +51,7 @@ def main() -> None:
 
 def listing(folder: Path) -> None:
     """Every object of a token, with whole processes and with the agent alone."""
-    configuration = token(folder / "a")
-    with opened(folder, configuration) as ready:
-        ready.generate(spec("aes", "256"))
-    copies(next((folder / "a").rglob("[!t]*.object")))
+    configuration = token(folder / "a", OBJECTS)
     read = built(folder, "read")
     environ = configured(folder, configuration)
     ours = [str(ROOT / ".venv/bin/hsmctl"), "key", "list", "-o", "name"]
@@ -161,26 +159,17 @@ def opened(folder: Path, configuration: Path) -> AbstractContextManager[Token]:
     return tokens.open(Replica(name="bench", address=address), Login(user, Secret(password)), time.monotonic() + 300)
 
 
-def spec(kind: str, size: str) -> KeySpec:
-    attributes = {"secret": {"encrypt": True}}
-    return KeySpec(kind=KeyKind(kind), size=size, label=kind.encode(), key_id=b"\1", attributes=attributes)
-
-
-def token(folder: Path) -> Path:
+def token(folder: Path, keys: int = 0) -> Path:
+    """Create a token with so many different AES keys; returns SoftHSM's configuration."""
     (folder / "tokens").mkdir(parents=True)
+    place, token_key = folder / "tokens" / "bench", os.urandom(TOKEN_KEY_BYTES)
+    make_token(place, token_object(label="bench", serial="1" * 16, token_key=token_key, pin=PIN))
+    for number in range(keys):
+        spec = KeySpec(kind=KeyKind.AES, size="256", label=b"key-%d" % number, key_id=number.to_bytes(4))
+        write_object(place, f"{uuid.uuid4()}.object", *new_objects(spec, token_key))
     configuration = folder / "softhsm2.conf"
     configuration.write_text(f"directories.tokendir = {folder / 'tokens'}\n")
-    command = ["softhsm2-util", "--init-token", "--free", "--label", "bench", "--so-pin", "12345678", "--pin", PIN]
-    subprocess.run(command, env={**os.environ, "SOFTHSM2_CONF": str(configuration)}, check=True, capture_output=True)
     return configuration
-
-
-def copies(original: Path) -> None:
-    """As many objects as there are to be, by their files."""
-    for _ in range(OBJECTS - 1):
-        copy = original.with_name(f"{uuid.uuid4()}.object")
-        shutil.copyfile(original, copy)
-        copy.with_suffix(".lock").touch()
 
 
 def built(folder: Path, name: str) -> Path:

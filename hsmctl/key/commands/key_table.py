@@ -13,7 +13,7 @@ from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris, uri_of
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)  # a frozen one takes three times as long to make
 class KeyRow:
     """One object of a token."""
 
@@ -37,7 +37,7 @@ class KeyRow:
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
     """The rows of a token's keys; each URI matches no other key of them."""
     marks = fingerprints_for_uris(keys)
-    return [key_row(key, token, marks.get((key.identity, key.material), "")) for key in keys]
+    return [key_row(key, token, marks.get((key.identity, key.material), "") if marks else "") for key in keys]
 
 
 def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:

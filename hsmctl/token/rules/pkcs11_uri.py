@@ -9,6 +9,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from hsmctl.base.errors import UsageError
@@ -134,13 +135,17 @@ def uri_of(identity: Identity, token: str = "", fingerprint: str = "") -> str:
     An empty id or label is written too: without it, the URI would match other objects. `fingerprint` comes from
     `fingerprints_for_uris`. Built without a `Uri` object, because a listing needs one for every object.
     """
-    kind = _NAMES.get(identity.object_class)
-    told = [f"token={_encoded(token.encode())}"] if token else []
-    told.append(f"id={_encoded(identity.key_id, all_of_it=True)}")
-    told.append(f"object={_encoded(identity.label)}")
-    if kind:
-        told.append(f"type={kind}")
-    return SCHEME + ";".join(told) + (f"?x-fingerprint={fingerprint}" if fingerprint else "")
+    object_class, key_id, label = identity
+    before, after = _around(token, object_class)
+    uri = f"{before}id={_encoded(key_id, all_of_it=True)};object={_encoded(label)}{after}"
+    return f"{uri}?x-fingerprint={fingerprint}" if fingerprint else uri
+
+
+@lru_cache(maxsize=64)
+def _around(token: str, object_class: ObjectClass) -> tuple[str, str]:
+    """What a URI has before the id and after the label."""
+    kind = _NAMES.get(object_class)
+    return SCHEME + (f"token={_encoded(token.encode())};" if token else ""), f";type={kind}" if kind else ""
 
 
 def uri_to_type(identity: Identity, fingerprint: str = "") -> str:
@@ -160,7 +165,7 @@ def fingerprints_for_uris(keys: Iterable[Key]) -> Mapping[tuple[Identity, Materi
     keys = tuple(keys)
     named = Counter(key.identity for key in keys)
     shared = {identity for identity, count in named.items() if count > 1 or identity.object_class not in _NAMES}
-    unclear = Counter((key.identity, key.material) for key in keys if key.identity in shared)
+    unclear = Counter((key.identity, key.material) for key in keys if shared and key.identity in shared)
     return {
         (identity, material): (_SHARED if count > 1 or identity.object_class not in _NAMES else "")
         + (material.digest.hex()[:16] if material else _NONE)
