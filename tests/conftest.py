@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
@@ -12,7 +13,7 @@ settings.register_profile("random", deadline=None, suppress_health_check=[Health
 settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("hsmctl")
 providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
-gc.set_threshold(50_000, 20, 20)  # thousands of tests stay in memory, which makes full collections slow
+gc.set_threshold(200_000, 20, 20)  # a terminal UI alone is some ten thousand objects
 os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated EC2, and no test starts an image
 for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
     os.environ.pop(name, None)  # the caller's choices are not those of the tests
@@ -26,6 +27,14 @@ def pytest_collection_modifyitems(items):
 
 
 def pytest_collection_finish():
+    gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _collect_garbage():
+    """Free what a file's tests leave behind. What stays, such as imported packages, is not searched again."""
+    yield
+    gc.collect()
     gc.freeze()
 
 

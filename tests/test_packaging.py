@@ -20,7 +20,9 @@ assert "site" in hsmctl.__file__, hsmctl.__file__
 async def main():
     app = HsmctlApp(world.hsmctl())
     async with app.run_test(size=(120, 40)) as pilot:
-        await pilot.pause(0.5)
+        async with asyncio.timeout(30):
+            while "a2b3c4d5e6f" not in app.export_screenshot():
+                await pilot.pause(0.1)
         print(app.export_screenshot())
 asyncio.run(main())
 """

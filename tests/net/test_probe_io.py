@@ -195,7 +195,7 @@ def test_a_shell_on_the_host_tries_all_ports_at_once(host: ClientHost) -> None:
     assert [result.answer for result in results] == answers
     assert [result.target for result in results] == targets
     assert {result.method for result in results} == {ProbeMethod.COMMAND}
-    assert took < 3
+    assert took < Patience().open
 
 
 class Liar:

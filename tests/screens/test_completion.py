@@ -139,13 +139,8 @@ async def _at_keys(world: World) -> AsyncIterator[Stage]:
 
 async def _focus(stage: Stage, name: str) -> Input:
     """Put the cursor into a field."""
+    await stage.until(lambda: isinstance(stage.app.screen, FormWindow), "a form")
     window = stage.app.screen
-    for _ in range(100):
-        window = stage.app.screen
-        if isinstance(window, FormWindow):
-            break
-        await stage.pilot.pause(0.01)
-    assert isinstance(window, FormWindow)
     control = window.controls[name]
     assert isinstance(control, Input)
     control.focus()

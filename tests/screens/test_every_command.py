@@ -12,6 +12,7 @@ from hsmctl.screens.places.key_commands import KEYS
 from hsmctl.screens.places.kms import KMS_FORMS
 from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command_list import COMMON, NOUNS
+from hsmctl.screens.widgets.form_window import FormWindow
 from stage import Stage, staged
 from timeline_world import event, logged
 from world import CLUSTER, HSMS, World, lab_context
@@ -193,16 +194,17 @@ async def test_every_command_of_all_places_does_what_it_says(tmp_path: Path) -> 
 
 
 async def _run(stage: Stage, noun: str, name: str, argument: str, seen: Seen) -> None:
-    """Run a command by name on a newly opened screen, and wait for its effect."""
-    place = await _arrive(stage, noun)
+    """Run a command by name, and wait for its effect. Unless the last one only opened a form, the screen is new."""
+    if isinstance(stage.app.screen, FormWindow):
+        await stage.app.screen.dismiss()
+        await stage.settle()
+        place = _place(stage)
+    else:
+        place = await _arrive(stage, noun)
     command = next(each for each in place.commands if each.name == name)
     assert command.runs(place), name
     await place.perform(command, argument)
-    for _ in range(200):
-        if seen in stage.text if isinstance(seen, str) else seen(stage):
-            return
-        await stage.pilot.pause(0.01)
-    raise AssertionError(f"{noun} {name}: {seen} is not on the screen:\n{stage.text}")
+    await stage.until(lambda: seen in stage.text if isinstance(seen, str) else seen(stage), f"{noun} {name}: {seen}")
 
 
 async def _arrive(stage: Stage, noun: str) -> PlaceScreen:

@@ -42,7 +42,7 @@ async def test_a_signal_ends_the_session_in_good_order(number: signal.Signals) -
     try:
         async with staged(World().hsmctl(), heeds=True) as stage:
             os.kill(os.getpid(), number)
-            await stage.pilot.pause(0.1)
+            await stage.until(lambda: stage.app.return_code, "the end")
             assert stage.app.return_code == 128 + number
             assert signal.alarm(0) > 0  # the kernel would have ended a process that hangs
     finally:

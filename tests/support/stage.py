@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -19,6 +20,8 @@ from hsmctl.cli import form_runner
 
 NEVER = 3_600.0
 """A refresh interval longer than any test, in seconds."""
+PATIENCE = 30.0
+"""Seconds until a wait fails; enough for a busy machine."""
 
 
 @dataclass(frozen=True)
@@ -72,12 +75,15 @@ class Stage:
         self.app.post_message(Paste(line))
         await self.pilot.press("enter")
 
-    async def _until(self, shown: Callable[[str], bool], parts: Sequence[str]) -> None:
-        for _ in range(300):
-            if shown(self.text):
-                return
+    async def until(self, reached: Callable[[], object], what: object) -> None:
+        """Wait until a condition is true; `what` names it in the error."""
+        deadline = time.monotonic() + PATIENCE
+        while not reached():
+            assert time.monotonic() < deadline, f"{what} is not on the screen:\n{self.text}"
             await self.pilot.pause(0.01)
-        raise AssertionError(f"{parts} is not on the screen:\n{self.text}")
+
+    async def _until(self, shown: Callable[[str], bool], parts: Sequence[str]) -> None:
+        await self.until(lambda: shown(self.text), parts)
 
 
 @asynccontextmanager

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from types import MappingProxyType
 
 from hsmctl.lab.aws.cloudhsm import CloudHsm
@@ -25,8 +27,8 @@ from hsmctl.lab.hsm.audit_log import AuditTrail
 
 _QUIET_SECONDS = 3.0
 """Seconds without a request after which moto is imported in advance."""
-_PATIENCE = 10
-"""Number of checks for such a pause; after that, moto is imported anyway."""
+_PATIENCE_SECONDS = 30.0
+"""How long to wait for such a pause; a client that polls would never leave one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,14 +83,27 @@ def create_event_history(
 
 
 def import_moto_when_idle(rest: MotoService, last_call: Callable[[], float], stopping: threading.Event) -> None:
-    """Import moto in a separate thread after a pause without requests; `last_call` gives monotonic time."""
+    """Import moto in a separate thread after a pause without requests; `last_call` gives monotonic time.
+
+    It takes seconds and may never be needed, so it also waits for a free processor.
+    """
 
     def run() -> None:
-        for _ in range(_PATIENCE):
-            if stopping.wait(_QUIET_SECONDS):
+        began = time.monotonic()
+        while not stopping.wait(_QUIET_SECONDS):
+            now = time.monotonic()
+            if (now - last_call() >= _QUIET_SECONDS or now - began >= _PATIENCE_SECONDS) and _has_free_processor():
+                rest.warm_up()
                 return
-            if time.monotonic() - last_call() >= _QUIET_SECONDS:
-                break
-        rest.warm_up()
 
     threading.Thread(target=run, name="warm-up", daemon=True).start()
+
+
+def _has_free_processor() -> bool:
+    """Whether each thread that wants to run has a processor, including this one, at several moments in a row."""
+    for _ in range(5):
+        time.sleep(0.02)
+        runnable = Path("/proc/loadavg").read_text().split()[3].partition("/")[0]
+        if int(runnable) > (os.cpu_count() or 1):
+            return False
+    return True

@@ -14,6 +14,7 @@ import threading
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -223,5 +224,7 @@ def _matches(verifier: str, password: str) -> bool:
     return hmac.compare_digest(known[16:], _derive(known[:16], password))
 
 
+@lru_cache(maxsize=64)
 def _derive(salt: bytes, password: str) -> bytes:
+    """The hash of a password; remembered, because every check logs in to every HSM."""
     return hashlib.pbkdf2_hmac("sha256", password.encode(), salt, _ROUNDS)

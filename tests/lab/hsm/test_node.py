@@ -102,7 +102,7 @@ def test_clients_are_reset_where_the_kernel_refuses_a_filter(tmp_path: Path) -> 
     folder.closed.touch()
     Listener(Node(folder, lambda _: None), block=lambda _: False).start()
     near = f"127.{address.split('.')[1]}.0.1"
-    with socket.create_connection((address, 2223), 5) as client, pytest.raises(ConnectionResetError):
+    with pytest.raises(ConnectionResetError), socket.create_connection((address, 2223), 5) as client:
         client.recv(1)
     with socket.create_connection((address, 2223), 0.5, (near, 0)) as client, pytest.raises(TimeoutError):
         client.recv(1)
