@@ -225,4 +225,5 @@ def _context(certificate: Path) -> ssl.SSLContext:
     """A TLS server context with the key and certificate in a file."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
+    context.num_tickets = 0  # no client resumes a session
     return context
