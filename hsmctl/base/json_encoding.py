@@ -22,7 +22,9 @@ _SCALARS: Mapping[type, Callable[[Any], str]] = {
     int: str,
     bool: _CONSTANTS.__getitem__,
     type(None): _CONSTANTS.__getitem__,
+    bytes: lambda value: f'"{value.hex()}"',
 }
+_SMALL = 1000
 
 
 def encoded(value: object) -> object:
@@ -65,14 +67,35 @@ def _field_names(kind: type) -> tuple[str, ...] | None:
     return tuple(each.name for each in fields(kind)) if is_dataclass(kind) else None
 
 
-def indented(value: object, newline: str = "\n") -> str:
-    """The JSON text of an encoded value, indented by two spaces: same as json.dumps, in half the time."""
-    if write := _SCALARS.get(type(value)):
+def indented(value: object) -> str:
+    """The JSON text of what `encoded` makes of the value, as json.dumps indents it by two spaces.
+
+    Raises:
+        TypeError: a type cannot be converted.
+    """
+    return _text(value, "\n", {})
+
+
+def _text(value: object, newline: str, known: dict[tuple[int, str], str]) -> str:
+    """The text of a value on this level; `known` has that of small dataclasses, which many rows share, by their id."""
+    kind: type = type(value)
+    if write := _SCALARS.get(kind):
         return write(value)
     inner = newline + "  "
-    if isinstance(value, dict) and value:
-        rows = [f"{encode_basestring_ascii(name)}: {indented(each, inner)}" for name, each in value.items()]
-        return f"{{{inner}{f',{inner}'.join(rows)}{newline}}}"
-    if isinstance(value, list):
-        return f"[{inner}{f',{inner}'.join([indented(each, inner) for each in value])}{newline}]" if value else "[]"
-    return json.dumps(value)
+    if isinstance(value, tuple | list):
+        return _between("[]", [_text(each, inner, known) for each in value], newline)
+    if (names := _field_names(kind)) is not None:
+        if (text := known.get((id(value), newline))) is None:
+            rows = [f'"{name}": {_text(getattr(value, name), inner, known)}' for name in names]
+            if len(text := _between("{}", rows, newline)) < _SMALL:
+                known[id(value), newline] = text
+        return text
+    if isinstance(value, Mapping):
+        items = [f"{encode_basestring_ascii(str(name))}: {_text(each, inner, known)}" for name, each in value.items()]
+        return _between("{}", items, newline)
+    return json.dumps(_encoded_rarely(value))
+
+
+def _between(brackets: str, rows: list[str], newline: str) -> str:
+    inner = newline + "  "
+    return f"{brackets[0]}{inner}{f',{inner}'.join(rows)}{newline}{brackets[1]}" if rows else brackets

@@ -244,15 +244,15 @@ def _safe(line: str) -> str:
 
 
 def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...]) -> dict[str, object]:
-    """The JSON document around every answer."""
+    """The document around every answer, for `indented`."""
     return {
         "schema": f"hsmctl/{view.schema}",
-        "generated_at": encoded(now),
+        "generated_at": now,
         "environment": origin.environment,
         "account": origin.account,
         "region": origin.region,
-        "data": encoded(document),
-        "warnings": list(warnings),
+        "data": document,
+        "warnings": warnings,
     }
 
 

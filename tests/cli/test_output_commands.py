@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -16,8 +16,10 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.text_format import age, counted, instant, shortened
+from hsmctl.cli.output import Format
 from hsmctl.cli.table import Column, details, display_width, table
 from hsmctl.cli.time_option import TimeOption
+from hsmctl.cli.view import Case, Check, Level
 
 
 @dataclass(frozen=True)
@@ -128,3 +130,10 @@ PLAIN = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 @given(st.recursive(PLAIN, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=20))
 def test_indented_json_equals_that_of_the_standard_library(value: object) -> None:
     assert indented(value) == json.dumps(value, indent=2)
+
+
+def test_a_document_is_written_as_it_is_encoded_also_where_its_parts_repeat() -> None:
+    part = Case(labels={"hsm": "é"}, level=Level.CRITICAL, seconds={"open": 0.5})
+    other = Check(level=Level.OK, says="", figures={}, cases=(part, replace(part, says="x"), part))
+    document = {"first": part, 2: [other, (), b"\x00\xff", Format.JSON, datetime(2026, 1, 2, tzinfo=UTC)]}
+    assert indented(document) == json.dumps(encoded(document), indent=2)

@@ -11,7 +11,7 @@ from typing import Any
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.base.json_encoding import indented
 from hsmctl.base.private_files import write_atomically
 from hsmctl.base.text_file import LARGEST_DOCUMENT, decoded, read_limited
 from hsmctl.host.cli_ports import SigningKey
@@ -34,7 +34,7 @@ class SignedManifest:
     @classmethod
     def of(cls, manifest: Manifest, key: SigningKey) -> SignedManifest:
         """Sign a manifest."""
-        data = f"{indented(encoded({'format': _FORMAT, 'manifest': manifest}))}\n".encode()
+        data = f"{indented({'format': _FORMAT, 'manifest': manifest})}\n".encode()
         return cls(data, key.sign(sha256(data).digest()), key.public_key)
 
     @classmethod

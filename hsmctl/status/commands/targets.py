@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.base.json_encoding import indented
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.verb import Seconds, verb
 from hsmctl.status.batch_reader import BatchReader
@@ -67,7 +67,7 @@ def print_targets(
     for name in failed:
         session.out.say(f"{name} could not be listed")
     code = ExitCode.OK if not failed else ExitCode.PARTIAL if len(failed) < len(places) else ExitCode.UNKNOWN
-    return show_file(session, indented(encoded(targets)) + "\n", out, code)
+    return show_file(session, indented(targets) + "\n", out, code)
 
 
 def places_of(session: Session, regions: str | None, contexts: str | None) -> list[Settings]:
