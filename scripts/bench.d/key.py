@@ -30,7 +30,7 @@ from hsmctl.token.rules.replica import Replica
 
 ROOT = Path(__file__).resolve().parents[2]
 MODULE = "/usr/lib/softhsm/libsofthsm2.so"
-PIN, OBJECTS, ROUNDS = "ops_cu:bench", 10_000, 5
+PIN, OBJECTS, ROUNDS = "ops_cu:bench", 10_000, 9
 SECONDS, PAIRS = 0.2, 40
 """Short turns and many: the machine is noisy, and what disturbs one turn is to disturb its neighbour as well."""
 SIZES, MEMORY = (20, 200), 150 << 20

@@ -1,7 +1,7 @@
 /* Reads every object of SoftHSM tokens as hsmctl's agent does: one search, then one C_GetAttributeValue of the same
  * attributes for each object. Usage: read MODULE LABEL PIN CONFIGURATION..., tokens one after the other; prints the
  * objects read. With LEAST in the environment it asks for class, id and label alone, and with NONE for nothing: what
- * SoftHSM takes to open the token and to find its objects. */
+ * SoftHSM takes to open the token and to find its objects. With USE it also uses each key once, as --deep does. */
 #include <dlfcn.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +15,7 @@ static const word ATTRIBUTES[] = {
     0x000, 0x102, 0x003, /* the least */
     0x001, 0x002, 0x103, 0x165, 0x162, 0x164, 0x163, 0x170, 0x172, 0x171, 0x104, 0x105, 0x108, 0x10A, 0x106, 0x107,
     0x10C, 0x210, 0x086, 0x202, 0x180, 0x181, 0x120, 0x122, 0x090, 0x100, 0x161};
-enum { COUNT = sizeof ATTRIBUTES / sizeof *ATTRIBUTES, LEAST = 3 };
+enum { COUNT = sizeof ATTRIBUTES / sizeof *ATTRIBUTES, LEAST = 3, CLASS = 0, KEY_TYPE = COUNT - 2 };
 
 static void *library;
 
@@ -46,11 +46,21 @@ static word slot_of(const char *label)
     exit(2);
 }
 
+static void use(word session, word key, word class, word type)
+{
+    static char input[32], output[ROOM];
+    word secret = class == 4, mechanism[3] = {secret ? 0x1081 : type ? 0x1041 : 0x040}, length = ROOM;
+    if (class < 3)
+        return;
+    must("the start of a use", call(secret ? "C_EncryptInit" : "C_SignInit", session, mechanism, key, 0, 0));
+    must("a use", call(secret ? "C_Encrypt" : "C_Sign", session, input, sizeof input, output, &length));
+}
+
 static word read_all(word session)
 {
     static char buffer[COUNT][ROOM];
     static word handles[100000];
-    unsigned char yes = 1;
+    unsigned char yes = 1, uses = getenv("USE") != NULL;
     attribute template[COUNT], wanted = {0x001, &yes, 1};
     word total = 0, found = 0, asked = getenv("NONE") ? 0 : getenv("LEAST") ? LEAST : COUNT;
     must("C_FindObjectsInit", call("C_FindObjectsInit", session, &wanted, 1, 0, 0));
@@ -64,6 +74,8 @@ static word read_all(word session)
         for (word k = 0; k < asked; k++)
             template[k] = (attribute){ATTRIBUTES[k], buffer[k], ROOM};
         get(session, handles[i], template, asked);
+        if (uses)
+            use(session, handles[i], *(word *)buffer[CLASS], *(word *)buffer[KEY_TYPE]);
     }
     return total;
 }
