@@ -9,7 +9,7 @@ import ctypes
 import hashlib
 import struct
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -80,7 +80,7 @@ class _Layout(NamedTuple):
 
 
 class ObjectReader:
-    """Reads an object, usually with a single C_GetAttributeValue; `values` holds the attributes read last."""
+    """Reads an object, usually with a single C_GetAttributeValue; `values` are those of the last one returned."""
 
     def __init__(self, get_attribute_value: Callable[..., int], session: int) -> None:
         self._function = get_attribute_value
@@ -100,15 +100,27 @@ class ObjectReader:
 
     def page(self, handles: list[int]) -> list[dict[str, Any] | None]:
         """Read several objects, in order."""
-        return [self.read(handle) for handle in handles]
+        return list(self.each(handles))
 
     def read(self, handle: int) -> dict[str, Any] | None:
         """Read an object as a listing shows it: bytes in hex, flags as sums of BITS; None if the object is gone."""
+        return next(self.each([handle]))
+
+    def each(self, handles: list[int]) -> Iterator[dict[str, Any] | None]:
+        """Read all objects, then convert one at a time. In turns, both would be slower for lack of cached code."""
+        found = [(handle, self._fetch(handle)) for handle in handles]
+        return (fetched and self._listed(handle, *fetched) for handle, fetched in found)
+
+    def _fetch(self, handle: int) -> tuple[_Layout, tuple[bytes, ...]] | None:
         if not self._fill_buffer(handle):
             return None
-        names, unpack, attributes, unknown = self._layout()
+        layout = self._layout()
+        return layout, layout.unpack(self._data)
+
+    def _listed(self, handle: int, layout: _Layout, fetched: tuple[bytes, ...]) -> dict[str, Any]:
+        names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
-        values.update(zip(names, unpack(self._data)))  # noqa: B905 - `strict` is newer
+        values.update(zip(names, fetched))  # noqa: B905 - `strict` is newer
         if values["class"] is None:  # NSS returns numbers only if the buffer has exactly their size.
             values.update(
                 {name: self._read_single(handle, _VALUES[name]) for name in ("class", "key_type", "value_len")}

@@ -42,7 +42,7 @@ def prove(
     prover = _Prover(module, session, args, sleep)
     handles, size = module.find(session), 1 if prover.pause else BATCH
     for start in range(0, len(handles), size):
-        yield [key for handle in handles[start : start + size] if (key := prover.proved(handle))]
+        yield prover.proved(handles[start : start + size])
 
 
 LISTINGS: Mapping[str, Listing] = {"prove": prove}
@@ -112,12 +112,10 @@ class _Prover:
             raise Refused("CKR_ARGUMENTS_BAD", f"a nonce of {len(self._nonce)} bytes, {self.pause} s between two keys")
         self._keyed = hmac.new(self._nonce, digestmod="sha256")
 
-    def proved(self, handle: int) -> dict[str, Any] | None:
-        """An object as it is listed, with its proof; None if the object is gone."""
-        key = self._reader.read(handle)
-        if key:
-            key["proof"] = self._proof(handle, key)
-        return key
+    def proved(self, handles: list[int]) -> list[dict[str, Any]]:
+        """The objects as they are listed, with their proofs; those that are gone are left out."""
+        keys = zip(handles, self._reader.each(handles))  # noqa: B905 - `strict` is newer than Python 3.9
+        return [{**key, "proof": self._proof(handle, key)} for handle, key in keys if key]
 
     def _proof(self, handle: int, key: Mapping[str, Any]) -> dict[str, str]:
         """The key's proof, the public value that others are verified with, or the reason why there is neither."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import signal
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
+from hsmctl.agent.allocator import with_malloc_cache
 from hsmctl.base.errors import Unreachable
 
 Event = Mapping[str, Any]
@@ -36,6 +38,7 @@ class NodeProcess:
             [sys.executable, "-P", "-m", "hsmctl.lab.hsm", str(folder)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
+            env=with_malloc_cache(os.environ),
         )
         self._commands, self._answers = _pipes(self._process)
         threading.Thread(target=self._read_output, daemon=True).start()
