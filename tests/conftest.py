@@ -18,12 +18,12 @@ os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated 
 for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
     os.environ.pop(name, None)  # the caller's choices are not those of the tests
 
-SLOW_FOLDERS = ("tests/recorded/", "tests/lab/", "tests/screens/", "tests/cluster/", "tests/key/")
+SLOW = ("recorded/", "lab/", "test_packaging", "aws/", "host/", "token/", "screens/", "cluster/", "key/", "net/")
 
 
 def pytest_collection_modifyitems(items):
     """Begin with the slow tests, so that all processes end at about the same time."""
-    items.sort(key=lambda item: [not item.nodeid.startswith(folder) for folder in SLOW_FOLDERS])
+    items.sort(key=lambda item: [not item.nodeid.startswith(f"tests/{start}") for start in SLOW])
 
 
 def pytest_collection_finish():
