@@ -128,6 +128,8 @@ class EmulatedAws:
         """Whether moto answers requests that the lab does not answer itself."""
         self.delay = delay
         self.now = HandClock()
+        self.ahead = 0.0
+        """Seconds by which the clock of the metrics is ahead of the real one."""
         self.processes = FakeProcesses()
         self.audit = AuditTrail(self.folder.audit, self.now)
         self.cloudhsm = self.restart()
@@ -153,7 +155,7 @@ class EmulatedAws:
         if self.whole:
             vpc = LabVpc(account_id=ACCOUNT, region=REGION, vpc_id=VPC, subnets=SUBNETS)
             sources = LabData(vpc=vpc, cloudhsm=self.cloudhsm, counts=self.processes.counts, audit=self.audit)
-            rest = create_moto(self.folder, KEY_ID, sources, time.time)
+            rest = create_moto(self.folder, KEY_ID, sources, lambda: time.time() + self.ahead)
             self.cloudhsm.find_subnets = rest.subnets
             trail = create_event_history(self.folder, ACCOUNT, KEY_ID, rest, self.now)
             return create_router(self, rest, ACCOUNT, KEY_ID, lambda *call: self.before.append(call), trail=trail)

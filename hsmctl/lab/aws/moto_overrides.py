@@ -46,7 +46,7 @@ def _with_root_mfa(answer: Answer) -> Answer:
 
 def _each_metric_once(answer: Answer) -> Answer:
     """The answer to ListMetrics without duplicates: moto repeats a metric with two dimensions for each value."""
-    if "json" not in answer.content_type or answer.status != 200:
+    if answer.status != 200 or not answer.body.startswith(b"{"):  # moto's content type is "text"
         return answer
     listed = json.loads(answer.body)
     once = {json.dumps(metric, sort_keys=True): metric for metric in listed.get("Metrics", [])}

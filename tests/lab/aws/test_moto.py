@@ -241,6 +241,13 @@ def test_metrics_match_the_counts_of_the_hsms(aws: EmulatedAws) -> None:
     assert sorted(dimensions) == [["ClusterId"], ["ClusterId", "HsmId"], ["ClusterId", "HsmId"], ["Region"]]
 
 
+def test_a_metric_with_values_of_several_minutes_is_listed_once(aws: EmulatedAws) -> None:
+    active(aws, aws.client())
+    for aws.ahead in (-60, 0):
+        listed = aws.client("cloudwatch").list_metrics(Namespace="AWS/CloudHSM", MetricName="HsmUnhealthy")["Metrics"]
+        assert sorted(len(metric["Dimensions"]) for metric in listed) == [1, 1, 2]
+
+
 def values(cloudwatch: BotoClient, name: str, cluster_id: str, hsm_id: str) -> list[float]:
     """The recent values of a metric of one HSM."""
     dimensions = [{"Name": "ClusterId", "Value": cluster_id}, {"Name": "HsmId", "Value": hsm_id}]
