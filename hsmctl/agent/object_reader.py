@@ -107,7 +107,7 @@ class ObjectReader:
         return next(self.each([handle]))
 
     def each(self, handles: list[int]) -> Iterator[dict[str, Any] | None]:
-        """Read all objects, then convert one at a time. In turns, both would be slower for lack of cached code."""
+        """Read all objects first, then convert each: two short loops use the processor's caches better than one."""
         found = [(handle, self._fetch(handle)) for handle in handles]
         return (fetched and self._listed(handle, *fetched) for handle, fetched in found)
 

@@ -25,6 +25,7 @@ _SCALARS: Mapping[type, Callable[[Any], str]] = {
     bytes: lambda value: f'"{value.hex()}"',
 }
 _SMALL = 1000
+"""The longest text of a dataclass that is kept for its next occurrence."""
 
 
 def encoded(value: object) -> object:

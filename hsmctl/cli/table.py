@@ -45,7 +45,7 @@ def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width:
     heads = [column for column, _ in shown]
     if width is not None and not wide:
         _shrink(heads, widths, width)
-    padded = [_padded(column, texts, width) for (column, texts), width in zip(shown, widths, strict=True)]
+    padded = [_padded(column, texts, room) for (column, texts), room in zip(shown, widths, strict=True)]
     return [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
 
 

@@ -26,7 +26,7 @@ def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identi
     for before, inventory in pairwise(inventories):
         if inventory.keys != before.keys and (keys := _by_identity(inventory, others)) != first:
             others.update(_unequal(first, keys))
-    return [key for identity, key in first.items() if not others or identity not in others], others
+    return [key for identity, key in first.items() if identity not in others], others
 
 
 def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
