@@ -1,4 +1,4 @@
-"""The setting of malloc reaches a module's process, unless the operator has made one."""
+"""The environment of a module's process gets the setting of malloc, unless the operator has made one."""
 
 from hsmctl.agent.allocator import with_malloc_cache
 

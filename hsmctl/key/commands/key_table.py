@@ -13,7 +13,7 @@ from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris, uri_of
 
 
-@dataclass(slots=True, kw_only=True)  # a frozen one takes three times as long to make
+@dataclass(slots=True, kw_only=True)  # not frozen: that is slower to make, and a list has thousands
 class KeyRow:
     """One object of a token."""
 

@@ -148,7 +148,7 @@ _CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
 
 
 def order(row: ComparedKey) -> str:
-    """Worst first, then by label, class and id. One string, because many of them sort twice as fast as tuples."""
+    """Worst first, then by label, class and id. One string, because strings sort faster than tuples."""
     object_class, key_id, label = row.identity
     return " ".join((chr(_RANK[row.worst]), label.hex(), object_class, key_id.hex()))
 
