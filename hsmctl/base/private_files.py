@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import BinaryIO
+
+_DESCRIPTORS = Path("/proc/self/fd")
 
 
 def private_folder(path: Path) -> Path:
@@ -32,20 +33,52 @@ def write_atomically(path: Path, data: bytes, mode: int) -> None:
 
 
 @contextmanager
-def atomic_writer(path: Path, mode: int) -> Iterator[BinaryIO]:
-    """A stream whose content appears at the path, complete and with this mode, if the context ends without an error."""
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+def atomic_writer(path: Path, mode: int | None, *, replaces: bool = True) -> Iterator[BinaryIO]:
+    """A stream whose content appears at the path, complete, if the context ends without an error.
+
+    The mode is exact; None is 0644 less the umask.
+
+    Raises:
+        FileExistsError: the file exists, and `replaces` is false.
+    """
+    hidden = path.with_name(f".hsmctl-{os.urandom(8).hex()}")
     try:
-        with os.fdopen(descriptor, "wb") as stream:
-            os.fchmod(stream.fileno(), mode)
+        with _temporary(hidden, 0o644 if mode is None else 0o600) as stream:
+            if mode is not None:
+                os.fchmod(stream.fileno(), mode)
             yield stream
             stream.flush()
             os.fsync(stream.fileno())
-        Path(temporary).replace(path)
-    except BaseException:
-        Path(temporary).unlink(missing_ok=True)
-        raise
-    _sync_folder(path.parent)
+            if not hidden.exists():
+                # Only with src_dir_fd, which an absolute path does not use, Python follows the link to the file.
+                os.link(_DESCRIPTORS / str(stream.fileno()), hidden, src_dir_fd=stream.fileno())
+        if replaces:
+            hidden.replace(path)
+        else:
+            _name_new(hidden, path)
+    finally:
+        with suppress(OSError):
+            hidden.unlink()
+    with suppress(PermissionError):  # a folder that may be written but not read
+        _sync_folder(path.parent)
+
+
+def _temporary(path: Path, mode: int) -> BinaryIO:
+    """A file without a name, of which a killed process leaves nothing; where the system has none, this path."""
+    if hasattr(os, "O_TMPFILE") and _DESCRIPTORS.is_dir():
+        with suppress(OSError):
+            return os.fdopen(os.open(path.parent, os.O_TMPFILE | os.O_WRONLY, mode), "wb")
+    return os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "wb")
+
+
+def _name_new(file: Path, path: Path) -> None:
+    """Give the file a name that no other has, even if another process takes that name at this moment."""
+    try:
+        os.link(file, path)
+    except OSError:
+        if os.path.lexists(path):
+            raise
+        file.rename(path)  # a file system without hard links
 
 
 def set_aside(path: Path) -> Path:

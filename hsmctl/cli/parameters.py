@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
+
+    from hsmctl.base.output_files import FileKind
 
 _BETTER: Mapping[str, str] = {"--deadline": "--timeout", "--azs": "--zones", "--per-az": "--per-zone"}
 """Old names of options, and the names that help texts show; both work."""
@@ -63,6 +66,14 @@ class Completed(click.types.StringParamType):
         from hsmctl.cli.completion_names import offered
 
         return offered(ctx, self._kind, incomplete)
+
+
+class OutputPath(click.Path):
+    """A file that the command writes; it is checked before the command begins (see `base.output_files`)."""
+
+    def __init__(self, kind: FileKind, *, dir_okay: bool = True) -> None:
+        super().__init__(path_type=Path, dir_okay=dir_okay, readable=False)
+        self.kind = kind
 
 
 def add_completion(parameters: Iterable[click.Parameter]) -> None:

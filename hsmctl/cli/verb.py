@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 
 from hsmctl.base.alarm import stopped_after
+from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
     Completed,
@@ -172,7 +173,7 @@ def verb(
                 session.time_limit = limit
             names = (name for each in click.get_current_context().command.params for name in each.opts)
             session.passphrase_option = next((name for name in names if name.endswith("passphrase-file")), "")
-            with _whole_limit(session, usual_limit):
+            with _whole_limit(session, usual_limit), checked_files(click.get_current_context(), session):
                 _name_cluster(session, named)
                 return function(session, *values, **named)
 

@@ -1,0 +1,39 @@
+"""Finds the input and output files of a command among its parameters, for the rule in `base.output_files`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from hsmctl.base.output_files import FileKind, check_outputs, protecting
+from hsmctl.cli.parameters import Completed, OutputPath
+from hsmctl.cli.session import Session
+
+
+@contextmanager
+def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
+    """Check the declared outputs, and protect the inputs while the command runs.
+
+    Any other path or free text can name an input; only one that is the same file as an output has an effect.
+
+    Raises:
+        HsmctlError: as `check_outputs`.
+    """
+    inputs, outputs = list[Path](), list[tuple[Path, FileKind]]()
+    for parameter in ctx.command.params:
+        name = str(parameter.name)
+        value = ctx.params.get(name, session.typed.get(name))
+        paths = [
+            Path(each) for each in (value if isinstance(value, tuple) else (value,)) if isinstance(each, str | Path)
+        ]
+        if isinstance(parameter.type, OutputPath):
+            outputs += [(path, parameter.type.kind) for path in paths]
+        elif not isinstance(parameter.type, Completed | click.Choice) and not parameter.opts[0].endswith("-out"):
+            inputs += paths
+    with protecting(inputs, session.environ or os.environ):
+        check_outputs(*outputs)
+        yield
