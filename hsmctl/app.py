@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Backup
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.change.surroundings import Surroundings
     from hsmctl.host.change_preconditions import ChangePreconditions
     from hsmctl.host.cli_ports import SigningKeys
     from hsmctl.host.ports import Clients
@@ -282,7 +283,16 @@ class Hsmctl(ClusterServices):
         }
         if noun not in known:
             raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
-        return known[noun]()
+        return replace(known[noun](), surroundings=self._surroundings())
+
+    def _surroundings(self) -> Surroundings:
+        from hsmctl.change.surroundings import Surroundings
+        from hsmctl.host.io.context_meanings import ContextMeanings
+
+        names = ContextMeanings(self.context)
+        return Surroundings(
+            machine=lambda: self.ports.machine, client=names.client, token=names.token, setting=names.setting
+        )
 
 
 def _is_stored(password: Source | None) -> bool:

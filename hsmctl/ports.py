@@ -50,6 +50,13 @@ class Ports(AwsPorts):
 
         return SharedState(self._context, local, self.bucket(url), lambda: self.aws)
 
+    @property
+    def machine(self) -> str:
+        """This machine's name in the shared state; empty without one."""
+        from hsmctl.team.local_state import LocalState
+
+        return "" if isinstance(self.stored, LocalState) else self.stored.machine
+
     @cached_property
     def journal(self) -> Journal:
         """The append-only record of changes."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, next_command
@@ -18,7 +18,9 @@ from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Journal
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import Found, Operation, OperationFailed, StepRecord, StepState, operations
-from hsmctl.change.rules.plan import Action, Effect, Precondition, Step
+from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.change.surroundings import Surroundings
 
 Run = Callable[[Step, Found], Generator[str, None, Found]]
 """Runs one step: yields progress texts and returns results for later steps."""
@@ -46,6 +48,10 @@ class Runner:
     """Seconds after its request in which the step can still take effect although no answer arrived."""
     fresh_checks: bool = False
     """Whether the step stops once its checks are old. It must yield a text right before its change, and none after."""
+    uses: Callable[[Step, Found], Uses] = lambda _, __: Uses()
+    """Names the files, client hosts, tokens and settings that the step still needs."""
+    upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
+    """Completes a step that an earlier version stored, from the rest of its plan."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +62,23 @@ class Playbook:
     readers: Mapping[str, Reader] = field(default_factory=dict)
     looking: Callable[[], AbstractContextManager[Mapping[str, Reader]]] | None = None
     """Readers that share connections while all preconditions are checked; the default are `readers`."""
+    surroundings: Surroundings = field(default_factory=Surroundings)
+    """What names mean in this process; `Hsmctl.playbook` sets it."""
+
+    def uses(self, operation: Operation) -> list[Uses]:
+        """What the unfinished steps use."""
+        steps = (each.step for each in operation.left if each.step.action in self.runners)
+        return [self.runners[step.action].uses(step, operation.found) for step in steps]
+
+    def upgraded(self, operation: Operation) -> Operation:
+        """The operation with its steps as this version runs them."""
+        steps = (
+            replace(each, step=runner.upgrade(each.step, operation.plan))
+            if (runner := self.runners.get(each.step.action))
+            else each
+            for each in operation.steps
+        )
+        return replace(operation, steps=tuple(steps))
 
     def look(self) -> AbstractContextManager[Mapping[str, Reader]]:
         """The readers for checking all preconditions once."""

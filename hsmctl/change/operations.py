@@ -57,6 +57,7 @@ class Operations:
         with self.locks.hold(plan.target):
             self.check_free(plan)
             operation = new_operation(self.new_id(), plan)
+            plan = replace(plan, meanings=playbook.surroundings.meanings(playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
             yield from self._running(operation, playbook).events()
 
@@ -64,7 +65,8 @@ class Operations:
         """Continue an open operation at its first unfinished step.
 
         Raises:
-            Conflict: it is not open, a precondition is not met, or it is unknown whether a step happened.
+            Conflict: it is not open, a precondition is not met, it is unknown whether a step happened, or a step
+                would use other files, hosts or tokens than were planned.
             Denied: as for `apply`.
             UsageError: an unfinished step cannot be undone and was not confirmed again.
         """
@@ -73,12 +75,13 @@ class Operations:
         caller = self._checked_caller(operation.plan)
         self._check_region(operation.plan)
         with self.locks.hold(operation.plan.target):
-            operation = self.open_one(operation_id)
+            operation = playbook.upgraded(self.open_one(operation_id))
+            playbook.surroundings.check(operation, playbook.uses(operation))
             if operation.destructive and not confirmed:
                 hint = f"--confirm {operation.confirmation}"
                 raise UsageError(operation_id, "an unfinished step cannot be undone and must be confirmed again", hint)
             self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
-            yield from self._running(self.open_one(operation_id), playbook).events()
+            yield from self._running(playbook.upgraded(self.open_one(operation_id)), playbook).events()
 
     def abandon(self, operation_id: str, reason: str) -> Operation:
         """Close an open operation without undoing anything.

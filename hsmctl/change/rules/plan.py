@@ -7,6 +7,15 @@ To add a command that changes something: add its steps to `Action`, build a `Pla
 `Playbook` (how to run each action and check each precondition) to `Operations.apply`. `Hsmctl.playbook` must know the
 noun too, so that `operation resume` finds the playbook. `inputs` holds everything a step needs, as text and never a
 secret: the journal stores the whole plan, and another process can resume it.
+
+A step must mean the same in that process, which can have another folder, other settings or another machine:
+
+- Store every path of this machine with `uses.absolute`, also inside a longer text, and choose defaults when planning.
+- Give the step's `Runner` a `uses` that names its files, client hosts, tokens and settings. The operation stores what
+  these names mean when it starts. It is not resumed if an unfinished step uses a name that now means something else,
+  something of another machine, or a relative path, which earlier versions stored.
+- `uses` leaves out a file that is not needed any more, or whose content is proved by a stored digest. If a plan of an
+  earlier version shows what a relative path meant, the runner's `upgrade` puts that into the step.
 """
 
 from __future__ import annotations
@@ -221,6 +230,8 @@ class Plan:
     """What the operator should know before starting."""
     cost: str = ""
     """Change of the cost in USD per hour, if the price is known."""
+    meanings: Mapping[str, str] = field(default_factory=dict)
+    """What the names that its steps use meant when it was started, such as the address of `client web1`."""
 
     @property
     def target(self) -> str:
@@ -276,6 +287,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
         steps=tuple(map(_step_of, record["steps"])),
         preconditions=tuple(map(_precondition_of, record["preconditions"])),
         warnings=tuple(record.get("warnings", ())),
+        meanings={name: str(meaning) for name, meaning in dict(record.get("meanings", {})).items()},
     )
 
 
