@@ -19,6 +19,9 @@ _BEGAN = time.monotonic()
 
 def main() -> None:
     """Run hsmctl and end the process with its exit code."""
+    if sys.platform == "win32":  # before any import of a module that only Unix has
+        sys.stderr.write("hsmctl: Windows is not supported; install and run hsmctl in WSL (wsl --install)\n")
+        sys.exit(2)
     if sys.argv[1:] in (["--version"], ["version"]):
         sys.stdout.write(f"hsmctl {__version__}\n")
         return

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -26,15 +25,6 @@ def test_start_up_imports_no_slow_package(arguments: list[str]) -> None:
     )
     run = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert run.stdout.splitlines()[-1] == "HEAVY"
-
-
-def test_exactly_the_package_folders_are_shipped() -> None:
-    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
-    packages = [*(ROOT / "hsmctl").rglob("__init__.py"), *(ROOT / "screens").rglob("__init__.py")]
-    names = [".".join(path.parent.relative_to(ROOT).parts) for path in packages]
-    folders = [f"hsmctl.{name}" if name.startswith("screens") else name for name in names]
-    assert sorted(declared) == sorted(folders)
-    assert "screens" not in sys.modules
 
 
 def test_the_top_level_holds_only_the_agreed_files() -> None:

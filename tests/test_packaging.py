@@ -1,11 +1,13 @@
-"""Tests the wheel, built from the sdist, outside the checkout."""
+"""Installs hsmctl as a user does, with pip's isolated build into an empty environment, and runs it elsewhere."""
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import pytest
@@ -13,10 +15,14 @@ import pytest
 import hsmctl
 
 ROOT = Path(hsmctl.__file__).parents[1]
+NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__")
+TRAP = '\nassert "BUILDING" not in __import__("os").environ, "the build runs code of hsmctl"\n'
 HEADLESS = """
-import asyncio, hsmctl, hsmctl.screens, world
+import asyncio, sys
+sys.path.append(sys.argv[1])
+import hsmctl, world
 from hsmctl.screens.app import HsmctlApp
-assert "site" in hsmctl.__file__, hsmctl.__file__
+assert hsmctl.__file__.startswith(sys.prefix), hsmctl.__file__
 async def main():
     app = HsmctlApp(world.hsmctl())
     async with app.run_test(size=(120, 40)) as pilot:
@@ -26,55 +32,91 @@ async def main():
         print(app.export_screenshot())
 asyncio.run(main())
 """
+ON_SYSTEM = """
+import sys
+sys.platform = sys.argv.pop(1)
+if sys.platform == "win32":
+    sys.modules.update(dict.fromkeys(["fcntl", "grp", "pty", "pwd", "resource", "termios"]))
+from hsmctl.__main__ import main
+main()
+"""
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder that contains only the installed wheel."""
+def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An environment with nothing but hsmctl from its sdist, and what that requires without extras."""
     folder = tmp_path_factory.mktemp("shipped")
-    source = folder / "source"
-    ignored = shutil.ignore_patterns(".*", "build", "dist", "*.egg-info", "__pycache__")
-    shutil.copytree(ROOT, source, ignore=ignored)
-    build = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(folder)]
-    subprocess.run([*build, str(source)], check=True, capture_output=True)
-    (wheel,) = folder.glob("*.whl")
-    pip = [
-        sys.executable,
-        "-m",
-        "pip",
-        "--disable-pip-version-check",
-        "install",
-        "--quiet",
-        "--no-deps",
-        "--no-compile",
-    ]
-    subprocess.run([*pip, "--target", str(folder / "site"), str(wheel)], check=True, capture_output=True)
-    return folder / "site"
+    source, environment = folder / "source", folder / "environment"
+    for name in ("hsmctl", "screens"):
+        shutil.copytree(ROOT / name, source / name, ignore=NOT_SOURCE)
+    for name in ("pyproject.toml", "README.md"):
+        shutil.copy(ROOT / name, source)
+    with (source / "hsmctl" / "__init__.py").open("a") as file:
+        file.write(TRAP)
+    venv.create(environment, symlinks=True)
+
+    def step(*words: str | Path) -> None:
+        subprocess.run([sys.executable, "-m", *words], cwd=folder, env={**os.environ, "BUILDING": "1"}, check=True)
+
+    step("build", "--sdist", "--no-isolation", "--outdir", folder, source)
+    (sdist,) = folder.glob("*.tar.gz")
+    pinned = ROOT / "scripts" / "constraints.txt"
+    step("pip", "--python", environment, "install", "--quiet", "--no-compile", "--constraint", pinned, sdist)
+    return environment
 
 
-def run(site: Path, code: str, where: Path) -> str:
-    """Runs code with the installed wheel, from another folder; returns its output."""
-    env = {**os.environ, "PYTHONPATH": os.pathsep.join([str(site), str(ROOT / "tests" / "support")])}
-    command = [sys.executable, "-P", "-c", code]
-    return subprocess.run(command, cwd=where, env=env, check=True, capture_output=True, text=True).stdout
+def run(program: Path, home: Path, *words: str | Path) -> subprocess.CompletedProcess[str]:
+    """Runs a program of the environment in an empty home."""
+    offline = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
+    environ = {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8", **offline}
+    return subprocess.run([program, *words], cwd=home, env=environ, check=False, capture_output=True, text=True)
 
 
-def test_the_wheel_holds_the_screens_under_their_shipped_name_only(site: Path) -> None:
-    assert (site / "hsmctl" / "screens" / "hsmctl.tcss").is_file()
-    assert (site / "hsmctl" / "py.typed").is_file()
-    assert not (site / "screens").exists()
-    assert not (site / "tests").exists()
+def test_the_wheel_holds_every_file_of_the_source_and_nothing_else(installed: Path) -> None:
+    (record,) = installed.glob("lib/*/site-packages/hsmctl-*.dist-info/RECORD")
+    names = {line.partition(",")[0] for line in record.read_text().splitlines()}
+    shipped = {name for name in names if not name.startswith(("../", record.parent.name))}
+    source = installed.parent / "source"
+    core = {str(path.relative_to(source)) for path in source.glob("hsmctl/**/*") if path.is_file()}
+    screens = {f"hsmctl/{path.relative_to(source)}" for path in source.glob("screens/**/*") if path.is_file()}
+    assert shipped == core | screens
+    assert not [name for name in shipped if name.endswith(".pyc")]
 
 
-def test_the_wheel_holds_the_schemas_and_the_man_page(site: Path) -> None:
-    assert (site / "hsmctl" / "schemas" / "cluster.list@1.json").is_file()
-    assert ".SS cluster list" in (site / "share" / "man" / "man1" / "hsmctl.1").read_text()
+def test_the_man_page_is_where_man_looks(installed: Path) -> None:
+    assert ".SS cluster list" in (installed / "share" / "man" / "man1" / "hsmctl.1").read_text()
 
 
-def test_the_command_of_the_wheel_answers(site: Path, tmp_path: Path) -> None:
-    code = "import sys; sys.argv[1:] = ['--version']; from hsmctl.__main__ import main; main()"
-    assert run(site, code, tmp_path) == f"hsmctl {hsmctl.__version__}\n"
+def test_the_command_answers(installed: Path, tmp_path: Path) -> None:
+    command = installed / "bin" / "hsmctl"
+    assert run(command, tmp_path, "--version").stdout == f"hsmctl {hsmctl.__version__}\n"
+    assert run(command, tmp_path, "help", "installation").stdout.startswith("# Installation")
+    checks = {each["what"]: each for each in json.loads(run(command, tmp_path, "doctor", "-o", "json").stdout)["data"]}
+    assert str(installed) in checks["python"]["says"]
+    assert "moto" in checks["extra lab"]["next_step"]
 
 
-def test_the_ui_of_the_wheel_runs_headless(site: Path, tmp_path: Path) -> None:
-    assert "a2b3c4d5e6f" in run(site, HEADLESS, tmp_path).replace("&#160;", " ")
+def test_the_ui_runs_headless(installed: Path, tmp_path: Path) -> None:
+    ran = run(installed / "bin" / "python", tmp_path, "-c", HEADLESS, ROOT / "tests" / "support")
+    assert "a2b3c4d5e6f" in ran.stdout.replace("&#160;", " "), ran.stderr
+
+
+@pytest.mark.parametrize("words", [(), ("--version",), ("doctor",)])
+def test_windows_gets_one_line_that_names_wsl(installed: Path, tmp_path: Path, words: tuple[str, ...]) -> None:
+    ran = run(installed / "bin" / "python", tmp_path, "-c", ON_SYSTEM, "win32", *words)
+    (line,) = ran.stderr.splitlines()
+    assert (ran.returncode, ran.stdout, "WSL" in line) == (2, "", True)
+
+
+def test_macos_has_the_folders_of_the_manual_and_hints_for_homebrew(installed: Path, tmp_path: Path) -> None:
+    python, folder = installed / "bin" / "python", "Library/Application Support/hsmctl"
+    no_softhsm = "import os; os.environ['HSMCTL_SOFTHSM'] = 'none.so'"
+    assert run(python, tmp_path, "-c", ON_SYSTEM, "darwin", "config", "init").returncode == 0
+    ran = run(python, tmp_path, "-c", no_softhsm + ON_SYSTEM, "darwin", "doctor", "-o", "json")
+    assert ran.returncode == 0, ran.stderr
+    checks = {each["what"]: each for each in json.loads(ran.stdout)["data"]}
+    assert checks["softhsm"]["next_step"] == "brew install softhsm"
+    assert checks["lab"]["next_step"] is None
+    assert checks["state folder"]["says"] == str(tmp_path / folder)
+    assert (tmp_path / folder / "config.toml").is_file()
+    assert f"`~/{folder}`" in (ROOT / "hsmctl" / "manual" / "configuration.md").read_text()

@@ -1,4 +1,4 @@
-"""How to install an optional part of hsmctl beside the hsmctl that runs.
+"""How to install what hsmctl lacks: a package of the system, or an extra beside the hsmctl that runs.
 
 hsmctl is on no package index: `pip install 'hsmctl[lab]'` would find nothing, or a package of somebody else. So the
 packages of the extra are named, for the tool that made this environment.
@@ -10,6 +10,11 @@ import re
 import shlex
 import sys
 from pathlib import Path
+
+
+def system_install_command(*, apt: str, brew: str) -> str:
+    """A command that installs packages of the system: with Homebrew on macOS, otherwise with apt."""
+    return f"brew install {brew}" if sys.platform == "darwin" else f"apt install {apt}"
 
 
 def install_command(extra: str) -> str:

@@ -1,12 +1,8 @@
-"""The man page hsmctl(1), made from the declarations of the commands.
-
-`python -m hsmctl.cli.man_page` prints it; the page that is shipped is a copy of that.
-"""
+"""The man page hsmctl(1), made from the declarations of the commands; `scripts/manual` writes it to its file."""
 
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Iterator, Sequence
 
 import click
@@ -107,7 +103,3 @@ def _escaped(text: str) -> str:
     """Text for troff: a backslash, a minus and a quote as they are typed, and no line that is a request."""
     escaped = re.sub(r"[\\'-]", lambda found: {"\\": r"\e", "-": r"\-", "'": r"\(aq"}[found[0]], text)
     return f"\\&{escaped}" if escaped.startswith(".") else escaped
-
-
-if __name__ == "__main__":
-    sys.stdout.write(man_page())

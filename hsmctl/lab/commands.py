@@ -6,6 +6,7 @@ Each runs in its own short process and calls the supervisor over HTTP. No heavy 
 from __future__ import annotations
 
 import json
+import platform
 import select
 import shutil
 import subprocess
@@ -67,6 +68,8 @@ def check_machine() -> None:
     Raises:
         Conflict: SoftHSM or the extra `lab` is missing.
     """
+    if platform.system() != "Linux":
+        raise Conflict("the lab needs Linux", f"this is {platform.system()}", "run it in a Linux virtual machine")
     from hsmctl.lab.hsm.softhsm import module_path
 
     module_path()

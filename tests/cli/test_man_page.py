@@ -1,4 +1,4 @@
-"""Tests that the man page contains every command, and that groff formats it without warnings."""
+"""Tests that the man page is current and has every command, and that groff formats it without warnings."""
 
 from __future__ import annotations
 
@@ -8,8 +8,14 @@ import subprocess
 import pytest
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.cli.commands.help import MANUAL
 from hsmctl.cli.man_page import EXIT_CODES, man_page
 from hsmctl.cli.root import NOUNS
+
+
+def test_the_file_that_is_shipped_is_current() -> None:
+    current = (MANUAL / "hsmctl.1").read_text() == man_page()
+    assert current, "run scripts/manual"
 
 
 def test_every_noun_and_exit_code_is_in_the_page() -> None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.extras import install_command, packages
+from hsmctl.base.extras import install_command, packages, system_install_command
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_loader import config_path, read
 from hsmctl.base.text_format import shell_word
@@ -36,6 +36,8 @@ SOFTHSM_FOLDERS = (
     "/usr/local/lib",
 )
 """Folders in which distributions install SoftHSM; the lab searches the same ones."""
+_HOMEBREW = "/opt/homebrew/lib"
+"""Homebrew's folder on Apple silicon; on Intel it is /usr/local/lib."""
 
 
 class CheckLevel(StrEnum):
@@ -75,11 +77,17 @@ def noun(session: Session, *, repair: bool) -> int:
 def _looked_at(session: Session) -> Iterator[CheckResult]:
     yield _python()
     yield _softhsm(session.environ)
-    yield _lab_extra()
+    if _has_lab():
+        yield _lab_extra()
     yield _guarded("configuration", lambda: _configuration(config_path(session.environ)))
     yield from _state(session)
     yield _guarded("context", lambda: _context(session))
     yield _guarded("lab", lambda: _lab(session))
+
+
+def _has_lab() -> bool:
+    """Whether the lab can run on this system."""
+    return sys.platform == "linux"
 
 
 def _guarded(what: str, look: Callable[[], CheckResult]) -> CheckResult:
@@ -97,12 +105,15 @@ def _python() -> CheckResult:
 
 def _softhsm(environ: Mapping[str, str]) -> CheckResult:
     named = environ.get("HSMCTL_SOFTHSM")
-    places = [Path(named)] if named else [Path(folder, "softhsm", "libsofthsm2.so") for folder in SOFTHSM_FOLDERS]
+    folders = SOFTHSM_FOLDERS if _has_lab() else (_HOMEBREW, *SOFTHSM_FOLDERS)
+    places = [Path(named)] if named else [Path(folder, "softhsm", "libsofthsm2.so") for folder in folders]
     found = next((path for path in places if path.is_file()), None)
     if found:
         return CheckResult(level=CheckLevel.OK, what="softhsm", says=str(found))
-    says = f"no file {named} (HSMCTL_SOFTHSM)" if named else "not installed; only the lab needs it"
-    return CheckResult(level=CheckLevel.WARN, what="softhsm", says=says, next_step="apt install softhsm2")
+    use = "only the lab needs it" if _has_lab() else "needed only to try the key commands on a software token"
+    says = f"no file {named} (HSMCTL_SOFTHSM)" if named else f"not installed; {use}"
+    step = system_install_command(apt="softhsm2", brew="softhsm")
+    return CheckResult(level=CheckLevel.WARN, what="softhsm", says=says, next_step=step)
 
 
 def _lab_extra() -> CheckResult:
@@ -196,6 +207,8 @@ def _context(session: Session) -> CheckResult:
 
 
 def _lab(session: Session) -> CheckResult:
+    if not _has_lab():
+        return CheckResult(level=CheckLevel.OK, what="lab", says="not available; it needs Linux")
     status = session.unbound.lab.status()
     if status.healthy:
         says = f"running in {status.folder} with {len(status.nodes)} HSMs"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.extras import install_command
+from hsmctl.base.extras import install_command, system_install_command
 
 
 def pdf(html: str) -> bytes:
@@ -19,8 +19,8 @@ def pdf(html: str) -> bytes:
     except ImportError as error:
         raise UsageError("a PDF", "WeasyPrint is not installed", install_command("report")) from error
     except OSError as error:
-        why = "WeasyPrint needs the library Pango"
-        raise UsageError("a PDF", why, "apt install libpango-1.0-0 libpangoft2-1.0-0 libharfbuzz-subset0") from error
+        hint = system_install_command(apt="libpango-1.0-0 libpangoft2-1.0-0 libharfbuzz-subset0", brew="pango")
+        raise UsageError("a PDF", "WeasyPrint needs the library Pango", hint) from error
     # It warns about each property that it does not know; the page is made for browsers too.
     logging.getLogger("weasyprint").setLevel(logging.ERROR)
     made: bytes = HTML(string=html).write_pdf()
