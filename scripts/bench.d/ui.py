@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """How fast the screens are, on a real pseudo-terminal: `scripts/bench ui` runs this.
 
 First frames are whole processes, ours against a bare Textual app in turn. Keys are timed from the byte that goes in to

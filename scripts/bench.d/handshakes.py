@@ -1,10 +1,9 @@
-#!/usr/bin/env python3
 """Full TLS 1.3 handshakes of one NGINX worker: with a key of the lab, against a key file.
 
     scripts/bench handshakes [FILE]      as root; FILE is the pkcs11.so of pkcs11-provider, if it is not installed
 
-The rate is per second of the worker's processor time, so neither the client nor other work on the machine counts. Beside it
-stands the time of a signature alone, in SoftHSM and in OpenSSL.
+The rate is per second of the worker's processor time, so neither the client nor other work on the machine counts.
+Beside it stands the time of a signature alone, in SoftHSM and in OpenSSL.
 """
 
 import os
@@ -27,7 +26,7 @@ ROUNDS, COUNT = 5, 200
 
 def main() -> None:
     if "SCRATCH_HOST" not in os.environ:
-        os.execv(SCRIPTS / "scratch-host", ["scratch-host", sys.executable, "-u", *sys.argv])
+        os.execv(SCRIPTS / "scratch-host", ["scratch-host", sys.executable, "-u", *sys.argv])  # noqa: S606
     WORK["prepare"](*sys.argv[1:2])
     shell("sed -i 's/^worker_processes auto/worker_processes 1/' /etc/nginx/nginx.conf")
     Path("file.conf").write_text(WITH_FILE)
@@ -38,8 +37,8 @@ def main() -> None:
         shell("nginx -c /run/work/file.conf 2>/dev/null")
         for library in WORK["libraries"]():
             compare(kind, library)
-        in_openssl = 1 / float(shell(f"openssl speed -mr -seconds 1 {speed}").split(":")[-2])
-        print(f"{kind}: a signature takes {in_softhsm(kind) * 1e3:.2f} ms in SoftHSM, {in_openssl * 1e3:.2f} ms in OpenSSL")
+        in_openssl = 1e3 / float(shell(f"openssl speed -mr -seconds 1 {speed}").split(":")[-2])
+        print(f"{kind}: a signature takes {in_softhsm(kind) * 1e3:.2f} ms in SoftHSM, {in_openssl:.2f} ms in OpenSSL")
         shell("nginx -c /run/work/file.conf -s stop")
 
 
@@ -69,7 +68,7 @@ def in_softhsm(kind: str) -> float:
     import pkcs11
 
     os.environ["SOFTHSM2_CONF"] = "/var/lib/hsmctl/web/softhsm2.conf"
-    token = pkcs11.lib("/usr/lib/softhsm/libsofthsm2.so").get_token(token_label="web")
+    token = pkcs11.lib("/usr/lib/softhsm/libsofthsm2.so").get_token(token_label="web")  # noqa: S106
     mechanism = pkcs11.Mechanism.ECDSA if kind == "ec" else pkcs11.Mechanism.RSA_PKCS
     with token.open(user_pin=Path("/var/lib/hsmctl/web/pin").read_text()) as session:
         key, before = session.get_key(pkcs11.ObjectClass.PRIVATE_KEY, label=f"web-{kind}"), time.process_time()

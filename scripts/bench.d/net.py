@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`net explain` from a snapshot as a whole process, beside `python -c 'import click'`; and the calls of `net collect`.
 
 The network has 32 HSMs, 3 ports and a transit gateway with 1,000 routes. Open paths are shared by similar pairs; the

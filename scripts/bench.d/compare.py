@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The comparison alone: 32 replicas of 16,666 keys, and of ten times as many.
 
 Each case runs in its own process, so the memory is its peak and includes the inventories. Times are the median of five
@@ -115,12 +114,12 @@ def keys(count: int) -> list[Key]:
             attributes=FLAGS,
             material=Material(MaterialKind.CHECK_VALUE, number.to_bytes(3)),
         )
-        for number in random.Random(0).sample(range(count), count)
+        for number in random.Random(0).sample(range(count), count)  # noqa: S311 - an order, not a secret
     ]
 
 
 def reading(number: int, every: list[Key], missing: int, *, shuffled: bool) -> Reading:
-    chance, held = random.Random(number), every.copy()
+    chance, held = random.Random(number), every.copy()  # noqa: S311 - an order, not a secret
     if shuffled:
         chance.shuffle(held)
     for _ in range(missing):

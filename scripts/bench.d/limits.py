@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """CPU time and memory for each kind of input at a usual size and at ten times that, and the refusal past its limit.
 
 Every run is a child process with at most 2 GiB of data and 120 s of CPU time. Its memory is counted above that of a

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What one posture check asks of AWS, and how long it takes, with 1, 10 and 100 clusters in a lab.
 
 One cluster has an HSM, the others are new. Called by `scripts/bench posture`.
@@ -26,7 +25,9 @@ from hsmctl.posture.posture import PostureOptions  # noqa: E402
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="hsmctl-bench-") as folder:
         os.environ |= {"HSMCTL_LAB_HOME": f"{folder}/lab", "HSMCTL_STATE_HOME": f"{folder}/state"}
-        subprocess.run([HSMCTL, "lab", "up", "--hsms", "1", "--delay", "0", "--seed-keys", "0"], check=True, capture_output=True)
+        subprocess.run(
+            [HSMCTL, "lab", "up", "--hsms", "1", "--delay", "0", "--seed-keys", "0"], check=True, capture_output=True
+        )
         try:
             measure()
         finally:

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`lab up` with the default 200 seed keys, beside starting one Python that imports click for each HSM."""
 
 from measuring import IMPORT_CLICK, run, scratch_lab, show, total

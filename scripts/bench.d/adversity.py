@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A check of 32 HSMs of which one is frozen, one dies, one dribbles its bytes and one is slow beyond the deadline.
 
     scripts/bench adversity [SECONDS]    the deadline, 10 by default; HSMCTL_LAB_HOME is a running lab of 32 HSMs
@@ -40,7 +39,8 @@ def main() -> None:
     data = json.loads(ran.stdout)["data"]
     mute = {replica["name"]: replica["error"] for replica in data["replicas"] if replica["keys"] is None}
     print(f"{len(names)} HSMs, deadline {seconds:g} s: {data['says']} (exit {ran.returncode}, goal 6)")
-    print(f"  answered after {took:.1f} s as a whole process (goal {seconds + 1:g}); {len(names) - len(mute)} read (goal 28)")
+    read = len(names) - len(mute)
+    print(f"  answered after {took:.1f} s as a whole process (goal {seconds + 1:g}); {read} read (goal 28)")
     for name, why in mute.items():
         print(f"  {name}: {why}")
     print(f"  false accusations: {len(data['differences'])}")

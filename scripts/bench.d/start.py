@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Short commands as whole processes, beside bare scripts that do the same."""
 
 import statistics

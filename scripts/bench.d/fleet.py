@@ -1,8 +1,9 @@
-#!/usr/bin/env python3
 """Prometheus scrapes three exporters over 10, 100 and 1,000 clusters; then an HSM fails while another region hangs.
 
 Needs `prometheus` and `promtool`, and takes about twenty minutes: all intervals are the defaults. The clusters are rows
-behind the lab's gateway, in ten regions, each with two HSMs and seven backups. Called by `scripts/bench fleet [SIZE...]`.
+behind the lab's gateway, in ten regions, each with two HSMs and seven backups.
+
+    scripts/bench fleet [SIZE...]
 """
 
 import json
@@ -15,9 +16,11 @@ import tempfile
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
@@ -27,63 +30,70 @@ sys.path.insert(0, str(ROOT / "tests" / "support"))
 from certificates import root  # noqa: E402
 
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve  # noqa: E402
-from hsmctl.lab.aws.protocol import Answer  # noqa: E402
+from hsmctl.lab.aws.protocol import Answer, Call  # noqa: E402
 from hsmctl.lab.aws.router import Router  # noqa: E402
 from hsmctl.lab.aws.sts import Sts  # noqa: E402
 
 HSMCTL = str(ROOT / ".venv" / "bin" / "hsmctl")
 ACCOUNT = "111122223333"
-REGIONS = [f"{area}-{number}" for area in ("us-east", "us-west", "eu-west", "eu-central", "ap-south") for number in (1, 2)]
+REGIONS = [
+    f"{area}-{number}" for area in ("us-east", "us-west", "eu-west", "eu-central", "ap-south") for number in (1, 2)
+]
 HUNG, CERTIFICATE = REGIONS[-1], root("cluster", datetime.now(UTC)).pem
 VALUES = {"HsmUnhealthy": 0, "HsmUsersAvailable": 1_020}
+Document = dict[str, Any]
+Query = Callable[[str], list[Document]]
+"""Asks Prometheus."""
 
 
 class Cloud:
     """CloudHSM, CloudWatch and KMS, as far as an exporter asks them."""
 
-    def __init__(self, size):
-        self.ids = {name: [f"cluster-{n:011d}" for n in range(at, size, len(REGIONS))] for at, name in enumerate(REGIONS)}
+    def __init__(self, size: int) -> None:
+        self.ids = {
+            name: [f"cluster-{n:011d}" for n in range(at, size, len(REGIONS))] for at, name in enumerate(REGIONS)
+        }
         self.calls, self.sick, self.hung = [], set(), set()
 
-    def before(self, service, operation, region):
+    def before(self, service: str, operation: str, region: str) -> None:
         self.calls.append((time.monotonic(), region, service, operation))
         if region in self.hung:
             threading.Event().wait()
 
-    def answer(self, call):
+    def answer(self, call: Call) -> Answer:
         found = getattr(self, call.operation)(json.loads(call.body), call.region)
         return Answer(body=json.dumps(found).encode(), content_type="application/x-amz-json-1.1")
 
-    def DescribeClusters(self, asked, region):
+    def DescribeClusters(self, asked: Document, region: str) -> Document:
         ids, at = asked["Filters"].get("clusterIds") or self.ids[region], int(asked.get("NextToken", 0))
         more = {"NextToken": str(at + 25)} if ids[at + 25 :] else {}
         return {"Clusters": [cluster(name, region) for name in ids[at : at + 25]], **more}
 
-    def DescribeBackups(self, asked, _):
+    def DescribeBackups(self, asked: Document, _: str) -> Document:
         ready = {"BackupState": "READY", "ClusterId": asked["Filters"]["clusterIds"][0]}
         days = [{"BackupId": f"backup-{day}", "CreateTimestamp": time.time() - 86_400 * day} for day in range(7)]
         return {"Backups": [ready | day for day in days]}
 
-    def DescribeCustomKeyStores(self, *_):
+    def DescribeCustomKeyStores(self, *_: object) -> Document:
         return {"CustomKeyStores": []}
 
-    def GetMetricData(self, asked, _):
+    def GetMetricData(self, asked: Document, _: str) -> Document:
         return {"MetricDataResults": [self.series(query) for query in asked["MetricDataQueries"]]}
 
-    def series(self, query):
+    def series(self, query: Document) -> Document:
         metric, now = query["MetricStat"]["Metric"], time.time() // 60 * 60
         sick = metric["MetricName"] == "HsmUnhealthy" and metric["Dimensions"][1]["Value"] in self.sick
         values = [1 if sick else VALUES.get(metric["MetricName"], 40)] * 15
         return {"Id": query["Id"], "Timestamps": [now - 60 * n for n in range(15)], "Values": values}
 
 
-def cluster(name, region):
+def cluster(name: str, region: str) -> Document:
     hsms = [{"HsmId": f"hsm-{zone}{name[-10:]}", "State": "ACTIVE", "AvailabilityZone": region + zone} for zone in "ab"]
     kind = {"State": "ACTIVE", "HsmType": "hsm2m.medium", "Certificates": {"ClusterCertificate": CERTIFICATE}}
     return {"ClusterId": name, "Hsms": hsms, **kind}
 
 
-def main():
+def main() -> None:
     sizes = [*map(int, sys.argv[1:])] or [10, 100, 1_000]
     for size in sizes:
         with tempfile.TemporaryDirectory(prefix="hsmctl-fleet-") as folder, ExitStack() as stack:
@@ -97,9 +107,9 @@ def main():
 
 
 @contextmanager
-def emulated(cloud):
+def emulated(cloud: Cloud) -> Iterator[None]:
     services = {"cloudhsm": cloud, "monitoring": cloud, "kms": cloud, "sts": Sts(ACCOUNT)}
-    credentials = GatewayCredentials(access_key_id="LABFLEET", control_token="none")
+    credentials = GatewayCredentials(access_key_id="LABFLEET", control_token="none")  # noqa: S106 - not used
     server = serve(Gateway(Router(services=services, before=cloud.before), credentials, {}), "127.0.0.1")
     threading.Thread(target=server.serve_forever, daemon=True).start()
     Path("secret").touch(0o600)
@@ -112,7 +122,7 @@ def emulated(cloud):
     server.shutdown()
 
 
-def start(stack):
+def start(stack: ExitStack) -> tuple[list[int], Query]:
     """Start the exporters and Prometheus; returns the exporters' process ids and a function that asks Prometheus."""
     *exporters, prometheus = (free_address() for _ in range(4))
     serving = f"{HSMCTL} metrics serve --probe-only --regions {','.join(REGIONS)} --exporters {','.join(exporters)}"
@@ -126,10 +136,12 @@ def start(stack):
     print("promtool:", subprocess.check_output(["promtool", "check", "rules", "rules.yml"], text=True).split("\n")[1])
     line = f"prometheus --config.file prometheus.yml --storage.tsdb.path data --web.listen-address {prometheus}"
     stack.enter_context(running(line, f"{prometheus}/-/ready"))
-    return pids, lambda text: json.loads(page(f"{prometheus}/api/v1/query?{urlencode({'query': text})}"))["data"]["result"]
+    return pids, lambda text: json.loads(page(f"{prometheus}/api/v1/query?{urlencode({'query': text})}"))["data"][
+        "result"
+    ]
 
 
-def measure(size, cloud, pids, query):
+def measure(size: int, cloud: Cloud, pids: list[int], query: Query) -> None:
     first = until(lambda: number(query("count(hsmctl_cluster_level == 0)")) == size)
     starting = len(cloud.calls)
     time.sleep(60)
@@ -144,7 +156,7 @@ def measure(size, cloud, pids, query):
     print(f"  {others(query)}; {len(query('ALERTS'))} alerts", flush=True)
 
 
-def break_things(cloud, query):
+def break_things(cloud: Cloud, query: Query) -> None:
     cloud.hung.add(HUNG)
     cloud.sick.add("hsm-a0000000000")
     firing = 'ALERTS{alertname="CloudHsmHsmFailed",alertstate="firing"}'
@@ -157,16 +169,18 @@ def break_things(cloud, query):
     print(f"  {filled} of {len(panels)} queries of the dashboard have data")
 
 
-def others(query):
+def others(query: Query) -> str:
     """How fast and how fresh the regions are that never hang."""
     chosen = f'{{job="hsmctl",instance!~".*{HUNG}.*"}}'
     median, slow = (1000 * number(query(f"quantile({part}, scrape_duration_seconds{chosen})")) for part in (0.5, 0.99))
     age, up = number(query(f"max(hsmctl_collection_age_seconds{chosen})")), number(query(f"avg(up{chosen})"))
-    return f"outside {HUNG}: scrapes {median:.1f} ms, 99 % within {slow:.0f} ms, {up:.0%} up, data at most {age:.0f} s old"
+    return (
+        f"outside {HUNG}: scrapes {median:.1f} ms, 99 % within {slow:.0f} ms, {up:.0%} up, data at most {age:.0f} s old"
+    )
 
 
 @contextmanager
-def running(line, ready):
+def running(line: str, ready: str) -> Iterator[int]:
     with Path("log").open("a") as log, subprocess.Popen(line.split(), stderr=log) as process:
         try:
             until(lambda: page(ready))
@@ -175,7 +189,7 @@ def running(line, ready):
             process.terminate()
 
 
-def until(reached):
+def until(reached: Callable[[], object]) -> float:
     """The seconds until a condition is true."""
     began = time.monotonic()
     while time.monotonic() - began < 600:
@@ -186,25 +200,25 @@ def until(reached):
     sys.exit(f"it took too long\n{Path('log').read_text()[-3000:]}")
 
 
-def page(address):
+def page(address: str) -> bytes:
     with urlopen(f"http://{address}", timeout=30) as answer:
         return answer.read()
 
 
-def number(result):
+def number(result: list[Document]) -> float:
     return float(result[0]["value"][1]) if result else 0.0
 
 
-def free_address():
+def free_address() -> str:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-def cpu_seconds(pid):
+def cpu_seconds(pid: int) -> float:
     return sum(map(int, Path(f"/proc/{pid}/stat").read_text().split()[13:15])) / os.sysconf("SC_CLK_TCK")
 
 
-def peak_memory(pid):
+def peak_memory(pid: int) -> int:
     return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) // 1024
 
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A lab of 32 HSMs and every kind of sync check on it, beside a C program and pkcs11-tool.
 
     scripts/bench read [KEYS [MORE_KEYS...]]    1,000 seed keys by default; further numbers show the growth
