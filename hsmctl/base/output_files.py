@@ -33,7 +33,7 @@ from hsmctl.base.private_files import atomic_writer, private_folder
 from hsmctl.base.text_file import LARGEST_DOCUMENT
 from hsmctl.base.text_format import shell_word
 
-_STREAM = re.compile(r"/dev/(null|stdout|stderr|fd/\d+)")
+_STREAM = re.compile(r"/dev/(null|stdout|stderr|fd/[0-9]{1,6})")
 _OTHER_NAME = "choose another name for the output"
 _MOVE = "choose another name, or move it away"
 _RUNNING: ContextVar[tuple[tuple[Path, ...], Mapping[str, str]]] = ContextVar("running", default=((), os.environ))
@@ -65,7 +65,7 @@ class FileKind:
 NEW_FILE = FileKind()
 NEW_SECRET = FileKind(mode=0o600)
 PUBLIC_KEY = FileKind(earlier=rb"-----BEGIN PUBLIC KEY-----[^-]+-----END PUBLIC KEY-----\s*\Z")
-SIGNATURE = FileKind(earlier=rb"(.{256}|.{384}|.{512}|.{1024}|\x30\x81?.\x02.{40,140})\Z")
+SIGNATURE = FileKind(earlier=rb"((.{32}){8,32}|\x30\x81?.\x02.{40,140})\Z")
 """A detached signature, RSA or ECDSA in DER."""
 
 
@@ -120,7 +120,7 @@ def output_stream(path: Path, kind: FileKind) -> Iterator[BinaryIO]:
     check_outputs((path, kind))
     with _explained(path, kind):
         if _is_stream(path, kind):
-            with path.open("ab") as stream:
+            with _opened(path) as stream:
                 yield stream
             return
         if kind.makes_folder:
@@ -132,6 +132,13 @@ def output_stream(path: Path, kind: FileKind) -> Iterator[BinaryIO]:
 
 def _is_stream(path: Path, kind: FileKind) -> bool:
     return kind.earlier is not None and not kind.beside and bool(_STREAM.fullmatch(str(path)))
+
+
+def _opened(stream: Path) -> BinaryIO:
+    """The open descriptor itself: opened again by its name, a file that it only reads could be written."""
+    if stream.name == "null":
+        return stream.open("wb")
+    return os.fdopen(os.dup({"stdout": 1, "stderr": 2}.get(stream.name) or int(stream.name)), "wb")
 
 
 def _objection(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str, str] | None:

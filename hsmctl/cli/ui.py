@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
-from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
-from hsmctl.base.private_files import private_folder, write_atomically
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.errors import Denied, ExitCode, UsageError
+from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.private_files import private_folder
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb
 
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from hsmctl.app import Hsmctl
     from hsmctl.cli.form_fields import FieldValues, Form, FormAnswer
 
+_PICTURE = FileKind(mode=0o600, failure=UsageError)
 _SMALLEST, _LARGEST = 20, 500
 """Smallest and largest number of columns and lines of a screenshot."""
 
@@ -51,7 +53,7 @@ class Size(click.ParamType[tuple[int, int]]):
 )
 @click.option("--screenshot", "line", metavar="SCREEN", help="Save this screen as a picture; same words as after `:`.")
 @click.option(
-    "--out", "-o", "--output", "file", type=click.Path(path_type=Path), metavar="FILE.svg", help="File for the picture."
+    "--out", "-o", "--output", "file", type=OutputPath(_PICTURE), metavar="FILE.svg", help="File for the picture."
 )
 @click.option("--size", type=Size(), default="120x40", show_default=True, help="Columns and lines of the picture.")
 @click.option(
@@ -95,23 +97,11 @@ def noun(
 
 
 def _draw(session: Session, file: Path, picture: Callable[[], str]) -> int:
-    """Write the picture to a new file.
-
-    Raises:
-        Conflict: the file exists.
-        UsageError: the folder is missing, or the file cannot be written.
-    """
-    if file.exists():
-        raise Conflict(str(file), "the file exists", "name another file")
-    if not file.parent.is_dir():
-        raise UsageError(str(file), "the folder does not exist", f"mkdir -p {shell_word(file.parent)}")
+    """Write the picture to a new file."""
     with _log(session.hsmctl.settings.state_folder) as stream:
         session.log_to(stream)
         drawn = picture()
-    try:
-        write_atomically(file, drawn.encode(), 0o600)
-    except OSError as error:
-        raise UsageError(str(file), error.strerror or str(error), "name another file") from error
+    write_output(file, _PICTURE, drawn.encode())
     return ExitCode.OK
 
 

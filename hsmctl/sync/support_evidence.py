@@ -14,10 +14,10 @@ from pathlib import Path
 
 from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Denied, UsageError
+from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.json_encoding import encoded
-from hsmctl.base.private_files import write_private
+from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.sync.rules.history import PastCheck
@@ -27,6 +27,7 @@ from hsmctl.token.rules.replica import Reading
 HISTORY = timedelta(days=7)
 """How far back the file lists earlier checks."""
 _SCHEMA = "hsmctl/sync.evidence-bundle@1"
+EVIDENCE_FILE = FileKind(mode=0o600, makes_folder=True, refusal=UsageError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,16 +51,6 @@ class EvidenceFile:
     """Keys in the file: those that differ, or are still changing."""
 
 
-def check_new(file: Path) -> None:
-    """Refuse a file that exists.
-
-    Raises:
-        UsageError: it exists.
-    """
-    if file.exists():
-        raise UsageError(str(file), "the file exists and is never overwritten", "choose another file")
-
-
 def write(file: Path, report: Report, made: EvidenceFacts, *, names: bool) -> EvidenceFile:
     """Write the file. `names` includes labels and ids of the keys.
 
@@ -67,13 +58,9 @@ def write(file: Path, report: Report, made: EvidenceFacts, *, names: bool) -> Ev
         UsageError: the file exists.
         Denied: it cannot be written there.
     """
-    check_new(file)
     keys = list(_keys(report, names=names))
     content = json.dumps(encoded(_document(report, made, keys)), indent=1).encode() + b"\n"
-    try:
-        write_private(file, content)
-    except OSError as error:
-        raise Denied(str(file), error.strerror or str(error), "choose another path") from error
+    write_output(file, EVIDENCE_FILE, content)
     return EvidenceFile(sha256=hashlib.sha256(content).hexdigest(), keys=len(keys))
 
 

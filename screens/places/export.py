@@ -17,9 +17,10 @@ from textual.app import App
 
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.output_files import FileKind, write_output
 
 FORMATS = ("csv", "json", "svg")
+_EXPORT = FileKind(mode=0o600, failure=Conflict)
 
 
 async def save_view(app: App[Any], table: Table[Any], name: str) -> Path:
@@ -31,8 +32,8 @@ async def save_view(app: App[Any], table: Table[Any], name: str) -> Path:
     """
     path = await call(lambda: Path(name.strip()).expanduser().absolute())
     form = ending(path)
-    text = svg(app, "hsmctl") if form == "svg" else None
-    await call(lambda: write_new_file(path, text if text is not None else formatted(form, records(table))))
+    text = svg(app, "hsmctl") if form == "svg" else await call(lambda: formatted(form, records(table)))
+    await call(lambda: write_output(path, _EXPORT, text.encode("utf-8", "backslashreplace")))
     return path
 
 
@@ -74,20 +75,6 @@ def formatted(form: str, found: Sequence[Mapping[str, str]]) -> str:
         return json.dumps(found, ensure_ascii=False, indent=1) + "\n"
     names = list(dict.fromkeys(name for record in found for name in record))
     return csv_text([names, *([record.get(name, "") for name in names] for record in found)])
-
-
-def write_new_file(path: Path, text: str) -> None:
-    """Write a new file that only its owner can read.
-
-    Raises:
-        Conflict: the file exists, or cannot be written.
-    """
-    if path.exists():
-        raise Conflict(str(path), "the file exists", "name another file")
-    try:
-        write_atomically(path, text.encode("utf-8", "backslashreplace"), 0o600)
-    except OSError as error:
-        raise Conflict(str(path), error.strerror or str(error), "name another folder") from error
 
 
 def _cells(told: Any, name: str, text: Any, item: Any) -> list[tuple[str, str]]:  # noqa: ANN401 - of any table

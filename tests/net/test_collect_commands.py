@@ -105,7 +105,7 @@ def test_the_output_format_of_collect_stands_before_the_noun(tmp_path: Path) -> 
 
 def test_a_device_is_never_replaced_by_a_file(tmp_path: Path) -> None:
     world = world_of(scenario("same-vpc"))
-    assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", "/dev/null").code == ExitCode.USAGE
+    assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", "/dev/null").code == ExitCode.OK
     assert not Path("/dev/null").is_file()
     assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", str(tmp_path)).code == ExitCode.USAGE
     assert net(world, tmp_path, "collect", "--client", "eni-app").code == ExitCode.USAGE

@@ -39,8 +39,8 @@ async def test_nothing_is_called_so() -> None:
             "not a size; give columns and lines",
         ),
         (["--screenshot", "fleet", "-o", "THERE"], ExitCode.CONFLICT, "the file exists"),
-        (["--screenshot", "fleet", "-o", "/no/such/folder/x.svg"], ExitCode.USAGE, "the folder does not exist"),
-        (["--screenshot", "fleet", "-o", "/dev/null/x.svg"], ExitCode.USAGE, "the folder does not exist"),
+        (["--screenshot", "fleet", "-o", "/no/such/folder/x.svg"], ExitCode.USAGE, "folder does not exist"),
+        (["--screenshot", "fleet", "-o", "/dev/null/x.svg"], ExitCode.USAGE, "folder does not exist"),
     ],
 )
 def test_what_makes_no_sense_is_refused(tmp_path: Path, arguments: list[str], code: ExitCode, says: str) -> None:

@@ -111,7 +111,7 @@ def test_a_silent_region_is_marked_as_not_read() -> None:
 
 def test_a_file_is_replaced_in_one_step_and_readable_for_everyone(tmp_path: Path) -> None:
     place = tmp_path / "hsmctl.prom"
-    place.write_text("old")
+    place.write_text("hsmctl_collections 1.0\n")
     written = PrometheusExporter().write(place, families(MetricsCollection(collections=2), NOW))
     assert written == 2
     assert parsed(place.read_text())["hsmctl_collections"] == [({}, 2.0)]

@@ -82,7 +82,7 @@ def test_evidence_shows_what_differs_where_and_names_neither_keys_nor_people(tmp
         assert secret not in file.read_text()
 
     again = hsmctl(world, "sync", "evidence", "--file", str(file))
-    assert (again.code, "never overwritten" in again.err) == (ExitCode.USAGE, True)
+    assert (again.code, "the file exists" in again.err) == (ExitCode.USAGE, True)
     named = tmp_path / "named.json"
     hsmctl(world, "sync", "evidence", "--file", str(named), "--with-names")
     assert json.loads(named.read_text())["keys"][0]["label"] == b"db-kek-003".hex()

@@ -67,7 +67,7 @@ def path(session: Session) -> int:
 def init(session: Session) -> int:
     """Create a configuration file with examples as comments; an existing file is never changed."""
     where = config_path(session.environ)
-    if where.exists():
+    if where.exists() or where.is_symlink():
         raise Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
     with explained(where, "written"):
         write_private(where, EXAMPLE.encode())

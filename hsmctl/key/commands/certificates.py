@@ -16,7 +16,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import check_new_file, out_option, write_or_return, written_view
+from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
 from hsmctl.key.commands.import_export import (
     check_change_allowed,
     imported_view,
@@ -94,7 +94,6 @@ def request_certificate(
 ) -> int:
     """Create a certificate signing request for a key on a token."""
     name = KeyName.parse(key)
-    check_new_file(out)
     pem = session.hsmctl.keys.certificates.request(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
     )
@@ -127,7 +126,6 @@ def sign_own_certificate(
 ) -> int:
     """Create a self-signed certificate for a key on a token."""
     name = KeyName.parse(key)
-    check_new_file(out)
     pem = session.hsmctl.keys.certificates.self_signed(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
     )

@@ -12,7 +12,7 @@ import click
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.file_input import read_parts, time_for
-from hsmctl.key.commands.file_output import data_view, parse_hex, write_pieces
+from hsmctl.key.commands.file_output import NEW_PATH, data_view, parse_hex, write_pieces
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
 from hsmctl.token.rules.algorithms import ENCRYPTION, GCM_IV_BYTES, HASHES
@@ -80,7 +80,7 @@ _OPTIONS = (
     click.option("--aad", metavar="HEX", default="", help="Additional authenticated data (AES-GCM)."),
     click.option(
         "--out",
-        type=click.Path(dir_okay=False, path_type=Path),
+        type=NEW_PATH,
         required=True,
         help="Output file; must not exist yet.",
     ),

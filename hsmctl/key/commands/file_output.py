@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
-from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import clipped, shell_word
+from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, check_outputs, output_stream, write_output
+from hsmctl.base.text_format import clipped
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.view import Page, View
 
-_DESCRIPTORS = Path("/proc/self/fd")
 _BINARY = "der"
+
+NEW_PATH = OutputPath(NEW_FILE, dir_okay=False)
+"""The type of an option for an output file."""
 
 out_option = click.option(
     "--out",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=NEW_PATH,
     help="Output file; must not exist yet. Default: standard output.",
 )
 
@@ -45,7 +46,7 @@ def write_or_return(key: str, encoding: str, out: Path | None, data: bytes) -> K
 
     Raises:
         UsageError: The data is binary and no file was given.
-        Conflict, Denied: As in `new_file`.
+        Conflict, Denied: As in `output_stream`.
     """
     if out is not None:
         return write_file(key, encoding, out, data)
@@ -58,10 +59,9 @@ def write_file(key: str, encoding: str, out: Path, data: bytes, *, secret: bool 
     """Write data to a file.
 
     Raises:
-        Conflict, Denied: As in `new_file`.
+        Conflict, Denied: As in `output_stream`.
     """
-    with new_file(out, secret=secret) as stream:
-        stream.write(data)
+    write_output(out, NEW_SECRET if secret else NEW_FILE, data)
     return KeyWritten(key=key, format=encoding, written_to=str(out), bytes=len(data))
 
 
@@ -92,10 +92,10 @@ def write_pieces(key: str, algorithm: str, out: Path, pieces: Iterable[bytes], *
     """Write the pieces to a file, which appears only when it is complete.
 
     Raises:
-        Conflict, Denied: As in `new_file`.
+        Conflict, Denied: As in `output_stream`.
     """
     count = 0
-    with new_file(out, secret=secret) as stream:
+    with output_stream(out, NEW_SECRET if secret else NEW_FILE) as stream:
         for piece in pieces:
             count += stream.write(piece)
     return DataMade(key=key, algorithm=algorithm, written_to=str(out), bytes=count)
@@ -123,55 +123,6 @@ def _made_lines(made: DataMade, _: Page) -> Iterator[str]:
 
 
 def check_new_file(path: Path | None) -> None:
-    """Refuse an output file before a key is used for it.
-
-    Raises:
-        Conflict: The file exists.
-        Denied: Its folder is missing or cannot be written.
-    """
-    if path is None:
-        return
-    if path.exists():
-        raise Conflict(str(path), "the file exists", "choose another name, or move it away")
-    if not os.access(path.parent, os.W_OK):
-        why = "its folder cannot be written" if path.parent.exists() else "its folder does not exist"
-        raise Denied(str(path), why, f"ls -ld {shell_word(path.parent)}")
-
-
-@contextmanager
-def new_file(path: Path, *, secret: bool = False, replaces: bool = False) -> Iterator[BinaryIO]:
-    """Write a file that appears, complete, only if the context ends without an error.
-
-    Raises:
-        Conflict: The file exists and may not be replaced.
-        Denied: The file cannot be written.
-        Unreachable: The disk is full, or failed.
-    """
-    check_new_file(None if replaces else path)
-    hidden = path.with_name(f".hsmctl-{os.urandom(8).hex()}")
-    try:
-        with _temporary(hidden, 0o600 if secret else 0o644) as stream:
-            yield stream
-            stream.flush()
-            os.fsync(stream.fileno())
-            if not hidden.exists():
-                # Only with src_dir_fd, which an absolute path does not use, Python follows the link to the file.
-                os.link(_DESCRIPTORS / str(stream.fileno()), hidden, src_dir_fd=stream.fileno())
-        check_new_file(None if replaces else path)
-        hidden.rename(path)
-    except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
-        raise Denied(str(path), error.strerror or str(error), f"ls -ld {shell_word(path.parent)}") from error
-    except OSError as error:
-        hint = f"check the free space: df -h {shell_word(path.parent)}"
-        raise Unreachable(f"{path} cannot be written", error.strerror or str(error), hint) from error
-    finally:
-        with suppress(OSError):
-            hidden.unlink()
-
-
-def _temporary(path: Path, mode: int) -> BinaryIO:
-    """A file without a name, of which a killed process leaves nothing; where the system has none, this path."""
-    if hasattr(os, "O_TMPFILE") and _DESCRIPTORS.is_dir():
-        with suppress(OSError):
-            return os.fdopen(os.open(path.parent, os.O_TMPFILE | os.O_WRONLY, mode), "wb")
-    return os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "wb")
+    """Refuse an output file before a key is used for it."""
+    if path is not None:
+        check_outputs((path, NEW_FILE))

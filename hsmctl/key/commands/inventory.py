@@ -11,13 +11,14 @@ import click
 
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.marks import Mark
+from hsmctl.base.output_files import NEW_FILE, output_stream
 from hsmctl.base.text_format import counted_of, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.file_output import new_file
+from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.list_and_generate import Listing
@@ -43,7 +44,7 @@ class KeyInventory:
     "hsmctl key inventory -o cyclonedx --out cbom.json",
     formats=(Format.CSV, Format.CYCLONEDX),
 )
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path), help="Output file; must not exist yet.")
+@click.option("--out", type=NEW_PATH, help="Output file; must not exist yet.")
 @with_token_options
 def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     """Count the objects on a token by type. With -o csv or cyclonedx, export every object."""
@@ -58,7 +59,7 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _bill(session, listing)})
     if out is None:
         return session.show(view, found)
-    with new_file(out) as stream, session.out.diverted(stream):
+    with output_stream(out, NEW_FILE) as stream, session.out.diverted(stream):
         code = session.show(view, found)
     session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope(found)}")
     return code

@@ -14,7 +14,7 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import check_new_file, out_option, write_or_return
+from hsmctl.key.commands.file_output import out_option, write_or_return
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
 from hsmctl.token.rules.key import text
@@ -104,7 +104,6 @@ def issue_certificate(
     order = CertificateOrder(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )
-    check_new_file(out)
     request = read_all(csr, "request", choice.seconds)
     ca_file = read_all(ca_cert, "certificate", choice.seconds) if ca_cert else b""
     if ca_cert and not ca_file:

@@ -13,13 +13,14 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.output_files import NEW_FILE, write_output
 from hsmctl.base.text_format import clipped
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.encrypt import mgf_option
 from hsmctl.key.commands.file_input import read_all, read_parts, time_for
-from hsmctl.key.commands.file_output import check_new_file, new_file
+from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
@@ -95,7 +96,7 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
 )
 @click.argument("key")
 @click.argument("file", type=_FILE, default="-")
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path), help="Write the signature to this file.")
+@click.option("--out", type=NEW_PATH, help="Write the signature to this file.")
 @_signing_options
 @with_token_options
 def sign_file(
@@ -110,7 +111,7 @@ def sign_file(
 @verb("mac", "hsmctl key mac webhook message.json", "hsmctl key mac pin-block --algorithm cmac block.bin -o name")
 @click.argument("key")
 @click.argument("file", type=_FILE, default="-")
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path), help="Write the MAC to this file.")
+@click.option("--out", type=NEW_PATH, help="Write the MAC to this file.")
 @click.option(
     "--algorithm", type=click.Choice(["hmac", "cmac"]), help="MAC algorithm. Default: depends on the key's type."
 )
@@ -156,11 +157,9 @@ def _sign(
 ) -> int:
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
-    check_new_file(out)
     made = session.hsmctl.keys.use.sign(replicas, name, read_parts(file, seconds), options, seconds=seconds)
     if out is not None:
-        with new_file(out) as stream:
-            stream.write(made.signature)
+        write_output(out, NEW_FILE, made.signature)
     document = SignatureMade(
         key=uri_of(made.key.identity, fingerprint=name.uri.fingerprint),
         replica=made.replica,

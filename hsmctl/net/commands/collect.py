@@ -10,10 +10,11 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import Denied, ExitCode, UsageError
+from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.private_files import write_private
+from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -24,6 +25,8 @@ from hsmctl.net.answers import MissingData
 from hsmctl.net.collect import Collection
 from hsmctl.net.commands import options as ask
 from hsmctl.net.exposure import collect_exposure
+
+_SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=True, refusal=UsageError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,7 +77,7 @@ class NetCollected:
     "--output",
     "file",
     metavar="FILE",
-    type=click.Path(path_type=Path),
+    type=OutputPath(_SNAPSHOT),
     required=True,
     help="Snapshot file to write.",
 )
@@ -95,7 +98,6 @@ def collect(
 
     -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
     """
-    _check_writable(file)
     question = ask.NetOptions(cluster=cluster, words=words, hsm=hsm, ports=ports, family=family, fresh=fresh)
     here = ask.cluster_of(session, question)
     ends, _ = ask.endpoints_of(session, here, question)
@@ -104,22 +106,9 @@ def collect(
         found = collect_exposure(session.hsmctl.net, ends, port=port, hsm_id=hsm, fresh=fresh)
     else:
         found = ask.collect_snapshot(session, ends, question)
-    _write(file, found)
+    write_output(file, _SNAPSHOT, json.dumps(found.document, indent=1).encode() + b"\n")
     code = ExitCode.PARTIAL if found.holes else ExitCode.OK
     return session.show(COLLECT, _document(file, found), region=here.region, code=code)
-
-
-def _check_writable(file: Path) -> None:
-    """Refuse a path that a file cannot replace, such as a device."""
-    if file.exists() and not file.is_file():
-        raise UsageError(str(file), "it is not a file", "hsmctl net collect -o FILE")
-
-
-def _write(file: Path, found: Collection) -> None:
-    try:
-        write_private(file.absolute(), json.dumps(found.document, indent=1).encode() + b"\n")
-    except OSError as error:
-        raise Denied(str(file), error.strerror or str(error), "hsmctl net collect -o FILE") from error
 
 
 def _document(file: Path, found: Collection) -> NetCollected:

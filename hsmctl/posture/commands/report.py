@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, FileKind, check_outputs, write_output
 from hsmctl.base.text_file import read_bytes
 from hsmctl.cli.output import USUAL
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Shared, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Level, Page, View
@@ -23,6 +24,11 @@ from hsmctl.posture.posture import PostureOptions
 
 _FORMATS = (".html", ".pdf")
 _MOST_BYTES = 256 * 1024 * 1024
+_HTML = rb"<!DOCTYPE html>.{0,500}<title>CloudHSM security posture"
+_PDF = rb"%PDF-1\.\d\n%\xf0\x9f\x96\xa4"  # WeasyPrint's mark; the title is compressed
+_REPORT = FileKind(earlier=_HTML + b"|" + _PDF, mode=0o644, failure=UsageError)
+_SIGNATURE, _PUBLIC_KEY = replace(SIGNATURE, mode=0o644), replace(PUBLIC_KEY, mode=0o644)
+_SIGNED = replace(_REPORT, beside={".sig": _SIGNATURE, ".pem": _PUBLIC_KEY})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,7 +77,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
     "--out",
     "file",
     metavar="FILE",
-    type=click.Path(path_type=Path),
+    type=OutputPath(_REPORT),
     required=True,
     help="File: .html or .pdf.",
 )
@@ -97,6 +103,8 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
 
     if file.suffix.lower() not in _FORMATS:
         raise UsageError(str(file), "a report is a .html or .pdf file", "--out report.html")
+    kind = _REPORT if key is None else _SIGNED
+    check_outputs((file, kind))
     found = session.hsmctl.posture.check(PostureOptions(ids=clusters, seconds=deadline))
     data = html_report(found).encode()
     if file.suffix.lower() == ".pdf":
@@ -104,7 +112,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
 
         data = pdf(data.decode())
     signature = None if key is None else _signed(session, data, key)
-    _write(file, data)
+    write_output(file, kind, data)
     shown = document(found)
     written = PostureReportWritten(
         file=str(file),
@@ -114,8 +122,8 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
         key_sha256=signature.fingerprint if signature else None,
     )
     if signature:
-        _write(_beside(file, ".sig"), signature.signature)
-        _write(_beside(file, ".pem"), signature.public_key.encode())
+        write_output(_beside(file, ".sig"), _SIGNATURE, signature.signature)
+        write_output(_beside(file, ".pem"), _PUBLIC_KEY, signature.public_key.encode())
     return session.show(WRITTEN, written, region=found.region, code=shown.exit)
 
 
@@ -167,13 +175,6 @@ def _signed(session: Session, data: bytes, key: str) -> _Signed:
 
 def _beside(file: Path, suffix: str) -> Path:
     return file.with_name(file.name + suffix)
-
-
-def _write(file: Path, data: bytes) -> None:
-    try:
-        write_atomically(file, data, 0o644)
-    except OSError as error:
-        raise UsageError(str(file), error.strerror or str(error), "choose a folder that you can write to") from error
 
 
 def _read(file: Path) -> bytes:

@@ -13,9 +13,11 @@ import click
 
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.private_files import write_atomically, write_private
+from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.private_files import write_private
 from hsmctl.base.text_format import age, counted
 from hsmctl.cli.output import envelope
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Seconds, verb
@@ -33,6 +35,7 @@ from hsmctl.posture.rules.estate_change import (
 from hsmctl.posture.rules.observation import PostureSeverity
 
 _LEVELS = {PostureSeverity.CRITICAL: Level.CRITICAL, PostureSeverity.HIGH: Level.CRITICAL}
+_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,7 +68,7 @@ timeout_option = click.option(
 )
 @click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
 @click.option("--baseline", is_flag=True, help="Store it as the state that posture diff compares with.")
-@click.option("--out", "file", metavar="FILE", type=click.Path(path_type=Path), help="Write it to this file.")
+@click.option("--out", "file", metavar="FILE", type=OutputPath(_FILE), help="Write it to this file.")
 @timeout_option
 def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, deadline: float, *, baseline: bool) -> int:
     """Record all that matters for security: clusters, HSMs, users, approvals, network rules, rights in IAM, trails.
@@ -77,7 +80,7 @@ def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, dea
     if baseline:
         write_private(_baseline(session), text)
     if file is not None:
-        _write(file, text)
+        write_output(file, _FILE, text)
     return session.show(SNAPSHOT, found, region=found.region, code=ExitCode.PARTIAL if found.unread else ExitCode.OK)
 
 
@@ -140,13 +143,6 @@ def _stored_baseline(session: Session) -> Path:
         why = "this context has no baseline"
         raise Conflict("nothing to compare with", why, "hsmctl posture snapshot --baseline, or name a file")
     return path
-
-
-def _write(file: Path, text: bytes) -> None:
-    try:
-        write_atomically(file, text, 0o644)
-    except OSError as error:
-        raise UsageError(str(file), error.strerror or str(error), "choose a folder that you can write to") from error
 
 
 def _exit(shown: PostureDiff) -> ExitCode:

@@ -19,6 +19,7 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Seconds, verb
 from hsmctl.cli.view import Page, View
@@ -37,6 +38,7 @@ from hsmctl.status.commands.targets import (
     probes_of,
 )
 from hsmctl.status.metrics import MetricsService
+from hsmctl.status.metrics_file import METRICS_FILE
 from hsmctl.status.rules.metrics import MetricFamily
 from hsmctl.status.status import StatusOptions
 
@@ -125,7 +127,7 @@ def serve_metrics(
     "hsmctl -c prod metrics write hsmctl.prom",
     "hsmctl -c prod metrics write hsmctl.prom --regions eu-central-1,us-east-1 --max-age 30h",
 )
-@click.argument("out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("out", metavar="FILE", type=OutputPath(METRICS_FILE, dir_okay=False))
 @click.option(
     "--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit; what is missing then is unknown."
 )

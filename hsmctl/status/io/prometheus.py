@@ -7,16 +7,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.errors import Conflict
+from hsmctl.base.output_files import write_output
+from hsmctl.status.metrics_file import METRICS_FILE
 from hsmctl.status.probes import WAITING, Probes
 from hsmctl.status.rules.metrics import MetricFamily
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry, Metric
-
-_MODE = 0o644
-"""Readable for everyone: the node exporter runs as another user."""
 
 
 class PrometheusExporter:
@@ -44,10 +42,7 @@ class PrometheusExporter:
 
     def write(self, path: Path, families: Sequence[MetricFamily]) -> int:
         """Write the file in one step, never half of it; returns the number of series."""
-        try:
-            write_atomically(path, _exposition(families), _MODE)
-        except OSError as error:
-            raise UsageError(str(path), error.strerror or str(error), "name a folder that you may write to") from error
+        write_output(path, METRICS_FILE, _exposition(families))
         return sum(len(family.samples) for family in families)
 
 

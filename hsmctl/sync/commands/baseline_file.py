@@ -11,7 +11,7 @@ from typing import Any
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.json_encoding import encoded
-from hsmctl.base.private_files import write_private
+from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
 from hsmctl.sync.rules.baseline import Baseline
@@ -19,6 +19,9 @@ from hsmctl.token.rules.key import Identity, Material, MaterialKind, ObjectClass
 
 _SCHEMA = "hsmctl/sync.baseline@1"
 _HINT = "create one: hsmctl sync check --save-baseline FILE"
+BASELINE_FILE = FileKind(
+    earlier=rb'\{\s*"schema": ?"hsmctl/sync\.baseline@', mode=0o600, updated=True, makes_folder=True
+)
 
 
 def load(path: Path) -> Baseline:
@@ -46,13 +49,10 @@ def save(path: Path, found: Baseline) -> None:
     """Write a baseline file, readable only by its owner.
 
     Raises:
-        Denied: it cannot be written.
+        HsmctlError: as `write_output`.
     """
     document = {"schema": _SCHEMA, "taken_at": encoded(found.taken_at), "keys": list(_entries(found))}
-    try:
-        write_private(path.absolute(), json.dumps(document, indent=1).encode() + b"\n")
-    except OSError as error:
-        raise Denied(str(path), error.strerror or str(error), "choose another path") from error
+    write_output(path, BASELINE_FILE, json.dumps(document, indent=1).encode() + b"\n")
 
 
 def _entries(found: Baseline) -> Iterator[Mapping[str, object]]:

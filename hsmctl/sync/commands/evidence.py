@@ -14,12 +14,13 @@ from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Seconds, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.comparison import Report
-from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, check_new, write
+from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +49,7 @@ class SyncEvidence:
     "file",
     metavar="FILE",
     required=True,
-    type=click.Path(path_type=Path),
+    type=OutputPath(EVIDENCE_FILE),
     help="File to write. It must not exist.",
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
@@ -58,7 +59,6 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, deadline: f
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
-    check_new(file)
     clusters = _clusters(session, (deadline - session.lived()) / 2)  # first, because a frozen HSM uses all the time
     report = checked(session, cluster, (), deadline, spent=session.lived())
     found = write(file.absolute(), report, _made(session, cluster, report, clusters), names=with_names)

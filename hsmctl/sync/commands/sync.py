@@ -8,8 +8,10 @@ import click
 
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Seconds, typed, verb
+from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels
 from hsmctl.sync.commands.check_document import CheckRequirements, document
 from hsmctl.sync.commands.check_view import CHECK
@@ -60,7 +62,7 @@ from hsmctl.sync.rules.comparison import Report
     "--baseline", "then", metavar="FILE", type=click.Path(path_type=Path), help="Also compare with this file."
 )
 @click.option(
-    "--save-baseline", "keep", metavar="FILE", type=click.Path(path_type=Path), help="Save the keys to a file."
+    "--save-baseline", "keep", metavar="FILE", type=OutputPath(BASELINE_FILE), help="Save the keys to a file."
 )
 def check_sync(
     session: Session,
@@ -91,12 +93,14 @@ def check_sync(
     wanted = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=replicas)
     if asked := levels(session, wanted):
         return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
-    earlier = _baseline(then)
+    earlier = load(then) if then else None
     report = checked(
         session, cluster, names, deadline, lambda: _nonce(session, yes=yes) if deep else None, spent=session.lived()
     )
     drift = _since(earlier, report)
-    if keep:
+    if keep and then and drift and not drift.kept and keep.exists() and keep.samefile(then):
+        session.out.say(f"warning: {keep} is not replaced, because it shows the loss; to accept it, omit --baseline")
+    elif keep:
         _save(keep, report, session)
     demand = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
     answer = document(report, demand, drift, session.hsmctl.aws.requests)
@@ -140,15 +144,6 @@ def _nonce(session: Session, *, yes: bool) -> bytes:
     return nonce
 
 
-def _baseline(file: Path | None) -> Baseline | None:
-    """The baseline in the file, if one was given."""
-    if file is None:
-        return None
-    from hsmctl.sync.commands.baseline_file import load
-
-    return load(file)
-
-
 def _since(earlier: Baseline | None, report: Report) -> BaselineChanges | None:
     return since(earlier, report.readings) if earlier else None
 
@@ -159,8 +154,6 @@ def _save(file: Path, report: Report, session: Session) -> None:
     Raises:
         Unreachable: a replica could not be read, so the baseline would lack the keys that only it holds.
     """
-    from hsmctl.sync.commands.baseline_file import save
-
     if report.unreadable:
         silent = ", ".join(reading.replica.name for reading in report.unreadable)
         raise Unreachable("--save-baseline", f"{silent} could not be read", "try again when every replica can be read")

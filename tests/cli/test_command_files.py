@@ -1,0 +1,91 @@
+"""Every command that writes a file follows the rule for output files."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+from approval_files import write_key
+from command_run import hsmctl
+from world import World, seed_keys
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.root import NOUNS, root
+from hsmctl.cli.verb import Noun, Shared, Verb
+
+
+def parameters(command: click.Command | None, path: str) -> Iterator[tuple[str, Verb, click.Parameter]]:
+    if isinstance(command, Noun):
+        for below in command.verbs:
+            yield from parameters(below, f"{path} {below.name}")
+    elif isinstance(command, Verb):
+        yield from ((path, command, each) for each in command.params if not isinstance(each, Shared))
+
+
+EVERY = [each for noun in NOUNS for each in parameters(root.get_command(click.Context(root), noun), noun)]
+OUTPUTS = [each for each in EVERY if isinstance(each[2].type, OutputPath)]
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+@pytest.mark.parametrize(("path", "command", "output"), OUTPUTS, ids=[f"{a} {c.opts[0]}" for a, _, c in OUTPUTS])
+def test_a_key_in_place_of_an_output_stays(folder: Path, path: str, command: Verb, output: click.Parameter) -> None:
+    assert isinstance(output.type, OutputPath)
+    option = output.opts[0] if isinstance(output, click.Option) else ""
+    example = next((each for each in command.examples if option in each), command.examples[0])
+    words = shlex.split(example[example.index(path) :])
+    for word in words:
+        if re.fullmatch(r"[\w.-]+\.\w{3}", word):
+            (folder / word).touch()
+    words = [*words, option] if option else path.split()
+    for ending in ("", *output.type.kind.beside):
+        key = folder / f"planted{ending}"
+        key.write_bytes(content := b"-----BEGIN PRIVATE KEY-----\n" + b"A" * 64 + b"\n-----END PRIVATE KEY-----\n")
+        ran = hsmctl(World(), *words, "planted", folder=folder / "state")
+        assert ran.code == output.type.kind.refusal.exit_code
+        assert re.match(rf"hsmctl: .*{key.name}: (the file exists|it holds a private or secret key)\n", ran.err)
+        assert key.read_bytes() == content
+        key.unlink()
+
+
+def test_a_report_does_not_replace_the_key_that_signs_it(folder: Path) -> None:
+    write_key(folder / "audit.html.pem")
+    ran = hsmctl(World(), "posture", "report", "--out", "audit.html", "--sign", "./audit.html.pem")
+    assert (ran.code, ran.err.splitlines()[0]) == (5, "hsmctl: audit.html.pem: it is an input of this command")
+    assert [each.name for each in folder.iterdir()] == ["audit.html.pem"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "posture report --out audit.html --sign key.pem",
+        "posture snapshot --out now.json",
+        "sync check --save-baseline keys.json",
+        "metrics write hsmctl.prom",
+    ],
+)
+def test_a_command_replaces_its_earlier_output(folder: Path, line: str) -> None:
+    write_key(folder / "key.pem")
+    first = hsmctl(World(), *line.split())
+    files = {each.stat().st_ino for each in folder.iterdir()}
+    assert hsmctl(World(), *line.split()).code == first.code
+    assert first.code in (ExitCode.OK, ExitCode.NO, ExitCode.PARTIAL)
+    assert {each.stat().st_ino for each in folder.iterdir()} != files
+
+
+def test_a_baseline_that_is_compared_is_renewed_only_while_nothing_is_lost(folder: Path) -> None:
+    hsmctl(World(keys=seed_keys(4)), "sync", "check", "--save-baseline", "keys.json")
+    rolling = ("sync", "check", "--baseline", "keys.json", "--save-baseline", str(folder / "keys.json"))
+    assert hsmctl(World(keys=seed_keys(5)), *rolling).code == ExitCode.OK
+    for _ in range(2):
+        ran = hsmctl(World(keys=seed_keys(4)), *rolling)
+        assert (ran.code, "is not replaced" in ran.err) == (ExitCode.NO, True)
