@@ -279,11 +279,18 @@ class Hsmctl(ClusterServices):
             "recovery": lambda: self.recovery.drills.playbook(),
             "user": lambda: self.user.playbook,
             "quorum": lambda: self.quorum.playbook,
-            "sync": lambda: self.key_repair.playbook,
+            "sync": self._sync_playbook,
         }
         if noun not in known:
             raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
         return replace(known[noun](), surroundings=self._surroundings())
+
+    def _sync_playbook(self) -> Playbook:
+        from hsmctl.host.change_preconditions import crypto_user_uses
+
+        playbook = self.key_repair.playbook
+        runners = {action: replace(each, uses=crypto_user_uses) for action, each in playbook.runners.items()}
+        return replace(playbook, runners=runners)
 
     def _surroundings(self) -> Surroundings:
         from hsmctl.change.surroundings import Surroundings

@@ -10,6 +10,7 @@ from hsmctl.access.client_setup_steps import (
     FIXED_BY_ADDRESSES,
     CertificatePaths,
     check_result,
+    client_uses,
     fix_steps,
     install_ca_step,
     set_addresses,
@@ -26,6 +27,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.change.rules.uses import absolute
 from hsmctl.host.ports import Clients, ClusterCas
 from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component, ExpectedClient, check_client
 
@@ -44,10 +46,10 @@ class ClientService:
         """How the steps of client plans are run."""
         return Playbook(
             {
-                Action.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None),
-                Action.INSTALL_CA: Runner(self._install_ca, lambda _, __: None),
-                Action.CLOSE_FILE: Runner(self._close_file, lambda _, __: None),
-                Action.CHECK_CLIENT: Runner(self._check),
+                Action.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
+                Action.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
+                Action.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
+                Action.CHECK_CLIENT: Runner(self._check, uses=client_uses),
             }
         )
 
@@ -72,6 +74,7 @@ class ClientService:
         """
         state = self._changeable(host)
         if pair:
+            pair = pair.on(host)
             self._check_pair(host, pair)
         steps = [
             step
@@ -88,11 +91,10 @@ class ClientService:
         """
         state = self._changeable(host)
         findings = self._findings(cluster, state)
-        if any(each.what == "CA" and each.fix for each in findings):
-            self.cas.ends(self.cas.own(ca), cluster)
+        pem = self._ca(ca, cluster) if any(each.what == "CA" and each.fix for each in findings) else ""
         if any(each.what in FIXED_BY_ADDRESSES and each.fix for each in findings):
             self._configurable(cluster, state)
-        steps = fix_steps(state, findings, _addresses(cluster), ca)
+        steps = fix_steps(state, findings, _addresses(cluster), pem)
         if not steps:
             why = "hsmctl cannot fix the remaining findings" if any(each.fix for each in findings) else "nothing to fix"
             raise Conflict(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
@@ -104,16 +106,21 @@ class ClientService:
         Raises:
             Conflict: there is no customer CA, it is not the cluster's, or the host has no client.
         """
-        self.cas.ends(self.cas.own(ca), cluster)
-        found = self._changeable(host).ca_files
-        if not found:
+        pem, state = self._ca(ca, cluster), self._changeable(host)
+        if not state.ca_files:
             raise Conflict(
                 f"no CA file configured on {host}",
                 "its client is not configured yet",
                 f"hsmctl client configure {shell_word(host)}",
             )
-        steps = [install_ca_step(host, path, ca) for path in found]
+        steps = [install_ca_step(state, path, pem) for path in state.ca_files]
         return self._plan(cluster, host, f"install the customer CA on {host}", steps)
+
+    def _ca(self, path: str, cluster: Cluster) -> str:
+        """The certificate in this file or in the context's; raises Conflict if it is not the cluster's CA."""
+        pem = self.cas.own(absolute(path))
+        self.cas.ends(pem, cluster)
+        return pem
 
     def _changeable(self, host: str) -> ClientState:
         """Read the client of a host that is to be changed.
@@ -182,7 +189,8 @@ class ClientService:
 
     def _install_ca(self, step: Step, _: Found) -> Wait[Found]:
         yield f"writing {step.inputs['path']} on {step.inputs['host']}"
-        self.clients.install_ca(step.inputs["host"], step.inputs["path"], self.cas.own(step.inputs["ca"]))
+        pem = step.inputs.get("pem") or self.cas.own(step.inputs["ca"])
+        self.clients.install_ca(step.inputs["host"], step.inputs["path"], pem)
         return {}
 
     def _check(self, step: Step, _: Found) -> Wait[Found]:

@@ -8,9 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.key_recognition import holds_key
+from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Effect, Step
+from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.host.rules.client_check import ClientFinding, ClientState
+from hsmctl.host.rules.probe import LOCAL
 
 FIXED_BY_ADDRESSES = ("addresses", "configuration", "cluster")
 """The findings that writing the addresses fixes."""
@@ -24,6 +30,19 @@ class CertificatePaths:
 
     certificate: str
     key: str
+
+    def on(self, host: str) -> CertificatePaths:
+        """The absolute paths, because applications read them in any folder.
+
+        Raises:
+            UsageError: a path on another machine is relative.
+        """
+        if host == LOCAL:
+            return CertificatePaths(absolute(self.certificate), absolute(self.key))
+        for path in (self.certificate, self.key):
+            if not path.startswith("/"):
+                raise UsageError(f"{host}: {path}", "the path is relative", "give the whole path on that host")
+        return self
 
 
 def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
@@ -39,9 +58,25 @@ def set_certificate(host: str, component: str, pair: CertificatePaths | None) ->
     return (_run_configure(host, component, options),)
 
 
-def install_ca_step(host: str, path: str, ca: str) -> Step:
-    """Write the customer CA, from a file on this machine or from the context, to a path on the host."""
-    return _step(Action.INSTALL_CA, f"write the cluster's CA to {path}", host=host, path=path, ca=ca)
+def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
+    """Write the certificate of the customer CA, PEM, to a path on the host.
+
+    Raises:
+        Conflict: the file holds a key.
+    """
+    if holds_key(state.ca_files.get(path, "").encode()):
+        hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
+        raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
+    path = absolute(path) if state.host == LOCAL else path
+    return _step(Action.INSTALL_CA, f"write the cluster's CA to {path}", host=state.host, path=path, pem=ca)
+
+
+def client_uses(step: Step, _: Found) -> Uses:
+    """The host of a step, and the files that it names on this machine; `ca` is a file of earlier versions."""
+    inputs = step.inputs
+    named = (value for option, value in pairwise(inputs.get("options", "").split()) if option.endswith("-file"))
+    on_host = (inputs.get("path", ""), *named) if inputs["host"] == LOCAL else ()
+    return Uses(files=(inputs.get("ca", ""), *on_host), clients=(inputs["host"],))
 
 
 def check_result(host: str, addresses: Sequence[str], pair: CertificatePaths | None) -> Step:
@@ -62,7 +97,7 @@ def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: 
     }
     known: Mapping[str, Callable[[str], Sequence[Step]]] = {
         **dict.fromkeys(FIXED_BY_ADDRESSES, lambda name: [set_addresses(state.host, name, addresses)]),
-        "CA": lambda name: [install_ca_step(state.host, path, ca) for path in files.get(name, ())],
+        "CA": lambda name: [install_ca_step(state, path, ca) for path in files.get(name, ())],
         "retry mode": lambda name: [_run_configure(state.host, name, "--default-retry-mode standard")],
         "mode": lambda name: [_restrict_mode(state.host, paths[name])],
     }
@@ -79,6 +114,7 @@ def _run_configure(host: str, component: str, options: str) -> Step:
 
 
 def _restrict_mode(host: str, path: str) -> Step:
+    path = absolute(path) if host == LOCAL else path
     return _step(Action.CLOSE_FILE, f"allow only the owner to change {path}", host=host, path=path)
 
 

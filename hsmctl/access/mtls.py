@@ -22,7 +22,8 @@ from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Reader, Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
-from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects
+from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, admin_uses, host_uses
 from hsmctl.host.cli_ports import Approval, ConsoleSession
 from hsmctl.host.ports import Clients
 from hsmctl.host.rules.mtls import (
@@ -78,10 +79,10 @@ class MtlsService(AdminPlans):
     def playbook(self) -> Playbook:
         """How the steps of mTLS plans are run."""
         runners = {
-            Action.REGISTER_ANCHOR: Runner(self._register, self._registered),
-            Action.DEREGISTER_ANCHOR: Runner(self._deregister, self._deregistered),
-            Action.CHECK_ANCHOR: Runner(self._check),
-            Action.SET_ENFORCEMENT: Runner(self._enforce, lambda _, __: None),
+            Action.REGISTER_ANCHOR: Runner(self._register, self._registered, uses=_with_anchor_file(admin_uses)),
+            Action.DEREGISTER_ANCHOR: Runner(self._deregister, self._deregistered, uses=admin_uses),
+            Action.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
+            Action.SET_ENFORCEMENT: Runner(self._enforce, lambda _, __: None, uses=admin_uses),
         }
         return Playbook(runners, {**self.readiness.readers, **self._interlocks}, self._looking)
 
@@ -116,12 +117,13 @@ class MtlsService(AdminPlans):
             UsageError: the file is not an allowed CA certificate.
             Conflict: two other anchors are registered already.
         """
+        path = absolute(path)
         certificate = self.certificates.anchor(path)
         known = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
         if certificate.strip() not in known and len(known) >= MAX_ANCHORS:
             raise Conflict("no more trust anchors", f"a cluster can have {MAX_ANCHORS}", "hsmctl mtls deregister 0x…")
-        register = access.step(Action.REGISTER_ANCHOR, f"register {path} as a trust anchor", path=path)
-        check = access.step(Action.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, path=path)
+        register = access.step(Action.REGISTER_ANCHOR, f"register {path} as a trust anchor", certificate=certificate)
+        check = access.step(Action.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, certificate=certificate)
         return self._plan(cluster, access, "register a trust anchor", (register, check), _EFFECTS)
 
     def plan_deregister(self, cluster: Cluster, access: AdminAccess, reference: str) -> Plan:
@@ -218,7 +220,7 @@ class MtlsService(AdminPlans):
             return None
 
     def _register(self, step: Step, _: Found) -> Wait[Found]:
-        certificate = self.certificates.anchor(step.inputs["path"])
+        certificate = self._certificate(step)
 
         def act(session: ConsoleSession, approval: Approval | None) -> None:
             session.register_anchor(certificate, approval)
@@ -267,7 +269,19 @@ class MtlsService(AdminPlans):
         yield from self.admins.act(step, QuorumTopic.CLUSTER, act)
         return {"mtls_enforcement": seen[0]}
 
+    def _certificate(self, step: Step) -> str:
+        """The trust anchor of a step; earlier versions stored only its path."""
+        return step.inputs.get("certificate") or self.certificates.anchor(step.inputs["path"])
+
     def _anchor(self, step: Step) -> Anchor | None:
-        wanted = self.certificates.anchor(step.inputs["path"]).strip()
+        wanted = self._certificate(step).strip()
         with self._opened(step) as console:
             return next((each for each in console.anchors() if each.certificate.strip() == wanted), None)
+
+
+def _with_anchor_file(uses: Callable[[Step, Found], Uses]) -> Callable[[Step, Found], Uses]:
+    def with_file(step: Step, found: Found) -> Uses:
+        used = uses(step, found)
+        return replace(used, files=(*used.files, step.inputs.get("path", "")))
+
+    return with_file

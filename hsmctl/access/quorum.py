@@ -18,8 +18,9 @@ from hsmctl.base.secret import Secret
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Plan, Step
-from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects
+from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, admin_uses
 from hsmctl.host.cli_ports import Approval, ConsoleSession, SigningKeys
+from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
 from hsmctl.host.rules.user import HsmUser, Role, find
 
@@ -52,9 +53,9 @@ class QuorumService(AdminPlans):
         """How the steps of quorum plans are run."""
         # A registration does not show its key, so register and delete are simply repeated after an interruption.
         runners = {
-            Action.REGISTER_APPROVER: Runner(self._register, lambda _, __: None),
-            Action.SET_QUORUM: Runner(self._set, self._is_set),
-            Action.DELETE_TOKENS: Runner(self._delete, lambda _, __: None),
+            Action.REGISTER_APPROVER: Runner(self._register, lambda _, __: None, uses=admin_uses),
+            Action.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses),
+            Action.DELETE_TOKENS: Runner(self._delete, lambda _, __: None, uses=admin_uses),
         }
         return Playbook(runners, self.readiness.readers, self.readiness.looking)
 
@@ -80,6 +81,7 @@ class QuorumService(AdminPlans):
     def plan_register(self, cluster: Cluster, access: AdminAccess, key: str) -> Plan:
         """Plan to register the admin who logs in as an approver with this key. It replaces an earlier key."""
         find(self.state(cluster, access.host).admins, access.admin)
+        key = planned_key(key)
         step = access.step(Action.REGISTER_APPROVER, f"register {key} as the approval key of {access.admin}", key=key)
         return self._plan(
             cluster, access, f"register {access.admin} as an approver", (step,), ChangeEffects(user=access.admin)

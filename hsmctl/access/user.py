@@ -18,6 +18,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Action, Effect, Plan, Step
 from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects
+from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import INCONSISTENT, KMS_USER, HsmUser, Role, Trouble, check_name, find
 
@@ -129,6 +130,7 @@ class UserService(AdminPlans):
         user = self._find(cluster, access, name)
         if user.name == KMS_USER:
             raise Denied(f"user {KMS_USER}", "KMS cannot use a user who ever had MFA", "enable MFA for other users")
+        key = planned_key(key)
         enrol = access.step(
             *(Action.ENROL_MFA, f"enrol {key} as the MFA key of {user.name}"),
             name=user.name,

@@ -15,6 +15,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Step
+from hsmctl.host.change_preconditions import admin_uses, host_uses
 from hsmctl.host.cli_ports import Approval, ConsoleSession, SigningKeys
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, HsmUser, Role, check_password
@@ -36,13 +37,13 @@ class UserSteps:
     def runners(self) -> Mapping[Action, Runner]:
         """The runner of each action."""
         return {
-            Action.CREATE_USER: Runner(self._create, self._created),
-            Action.DELETE_USER: Runner(self._delete, self._deleted),
+            Action.CREATE_USER: Runner(self._create, self._created, uses=admin_uses),
+            Action.DELETE_USER: Runner(self._delete, self._deleted, uses=admin_uses),
             # It cannot be checked whether the new password is set; setting it again is harmless.
-            Action.CHANGE_PASSWORD: Runner(self._change_password, lambda _, __: None),
-            Action.ENROL_MFA: Runner(self._enrol, self._enrolled),
-            Action.REMOVE_MFA: Runner(self._disenrol, self._disenrolled),
-            Action.CHECK_USER: Runner(self._check),
+            Action.CHANGE_PASSWORD: Runner(self._change_password, lambda _, __: None, uses=admin_uses),
+            Action.ENROL_MFA: Runner(self._enrol, self._enrolled, uses=admin_uses),
+            Action.REMOVE_MFA: Runner(self._disenrol, self._disenrolled, uses=admin_uses),
+            Action.CHECK_USER: Runner(self._check, uses=host_uses),
         }
 
     def _create(self, step: Step, _: Found) -> Wait[Found]:

@@ -50,7 +50,8 @@ class Surroundings:
         again = f"hsmctl operation abandon {name} --reason TEXT, then run the command again"
         now = self.meanings(uses)
         then = {each: operation.plan.meanings.get(each, meaning) for each, meaning in now.items()}
-        local = [*files, *(each for each, meaning in then.items() if meaning.endswith(THIS_MACHINE))]
+        keyring = (f"keyring {entry}" for each in uses for entry in each.keyring)
+        local = [*files, *keyring, *(each for each, meaning in then.items() if meaning.endswith(THIS_MACHINE))]
         # Only the ids are compared, because a machine can get another host name.
         if local and operation.machine.rpartition("/")[2] not in ("", self.machine().rpartition("/")[2]):
             why = f"it uses {local[0]} of the machine {operation.machine}"

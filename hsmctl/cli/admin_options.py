@@ -5,18 +5,23 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 import click
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.change.rules.uses import absolute
+from hsmctl.base.output_files import check_outputs
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import passphrase_file_option
+from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.change_preconditions import AdminAccess
+from hsmctl.host.rules.key_place import planned_key
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdminOptions:
-    """The typed options."""
+    """The typed options, with absolute paths."""
 
     cluster: str | None
     client: str | None
@@ -51,7 +56,15 @@ def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[
             bundle: str = "",
             **named: object,
         ) -> int:
-            reach = AdminOptions(cluster=cluster, client=client, admin=admin, admin_key=admin_key, bundle=bundle)
+            reach = AdminOptions(
+                cluster=cluster,
+                client=client,
+                admin=admin,
+                admin_key=planned_key(admin_key),
+                bundle=absolute(bundle),
+            )
+            if reach.bundle:
+                check_outputs((Path(reach.bundle), BUNDLE))
             return function(*values, reach=reach, **named)
 
         for option in reversed((*_PLACE, *(_ADMIN if admin else ()), *_FACTOR, *(_BUNDLE if approved else ()))):
@@ -70,4 +83,6 @@ _FACTOR = (
     click.option("--admin-key", metavar="FILE", default="", help="Private key of the admin's second factor."),
     passphrase_file_option,
 )
-_BUNDLE = (click.option("--bundle", metavar="FILE", default="", help="File for requesting a quorum approval."),)
+_BUNDLE = (
+    click.option("--bundle", metavar="FILE", default="", help="File for requesting a quorum approval."),
+)

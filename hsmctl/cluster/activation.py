@@ -6,10 +6,11 @@ password there, so that another process can resume the operation.
 
 from __future__ import annotations
 
+import re
 import secrets
 import string
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -19,6 +20,7 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.plan_builder import PlanBuilder
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.initialization_ports import Activation, PasswordStorage
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 
@@ -29,6 +31,9 @@ PASSWORD_LENGTH = 24
 """CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""
 
 _NAME_LENGTH = 31
+_DIGEST_KEY = b"hsmctl activation"
+_SAID_PATH = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
+_SINKS = ("sink", "admin_sink")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +46,8 @@ class ActivationService:
     activation: Activation
     sinks: Callable[[str], PasswordStorage]
     """Opens the password storage that a text such as `file:/media/a/admin` names."""
+    _unsaved: dict[str, Secret] = field(default_factory=dict)
+    """New passwords between the start of their step and its write, by their place."""
 
     def plan(self, cluster: Cluster, first: str, second: str, name: str) -> Plan:
         """Activate a cluster; save the first admin's password in `first`, and that of a second, `name`, in `second`.
@@ -49,6 +56,7 @@ class ActivationService:
             Conflict: the cluster is not INITIALIZED, or a storage place is not empty.
             UsageError: a storage place is missing, both are the same, or the second admin's name is invalid.
         """
+        first, second = (word and self.sinks(word).word for word in (first, second))
         self._check(cluster, first, second, name)
         steps = (
             self._writing("first", first),
@@ -65,12 +73,13 @@ class ActivationService:
 
     def runners(self) -> Mapping[Action, Runner]:
         """The runner of each step of an activation."""
-        return {
-            Action.WRITE_SECRET: Runner(self._write, self._written),
+        runners = {
+            Action.WRITE_SECRET: Runner(self._write, self._written, self._choose),
             Action.ACTIVATE: Runner(self._activate, self._activated),
             Action.PROVE_LOGIN: Runner(self._prove),
             Action.CREATE_ADMIN: Runner(self._create, self._created),
         }
+        return {action: replace(runner, uses=_uses, upgrade=_upgraded) for action, runner in runners.items()}
 
     def _check(self, cluster: Cluster, first: str, second: str, name: str) -> None:
         if cluster.state is not ClusterState.INITIALIZED:
@@ -86,9 +95,7 @@ class ActivationService:
             why = "the name has 1 to 31 characters, no colon, and is not admin"
             raise UsageError(f"second admin {name}", why, "--second-admin anna")
         for word in (first, second):
-            sink = self.sinks(word)
-            if sink.read() is not None:
-                raise Conflict(sink.says, "it exists and is not overwritten", "choose another place for the password")
+            self.sinks(word).check_free()
 
     def _answering(self, cluster: Cluster) -> Precondition:
         """Check that cloudhsm-cli reaches the HSM before any password is saved."""
@@ -106,16 +113,23 @@ class ActivationService:
             inputs={"sink": word},
         )
 
+    def _choose(self, step: Step, _: Found) -> Found:
+        """Make the password. Its digest tells it from a file of somebody else; 142 random bits cannot be guessed."""
+        password = self._unsaved[step.inputs["sink"]] = new_password()
+        return {"digest": password.fingerprint(_DIGEST_KEY)}
+
     def _write(self, step: Step, _: Found) -> Wait[Found]:
         sink = self.sinks(step.inputs["sink"])
         yield f"writing {sink.says}"
-        sink.put(new_password())
+        sink.put(self._unsaved.pop(step.inputs["sink"]))
         self._read(step.inputs["sink"])
         return {}
 
-    def _written(self, step: Step, _: Found) -> Found | None:
-        """Done if a password is stored: the place was empty before, so this step wrote it."""
-        return None if self.sinks(step.inputs["sink"]).read() is None else {}
+    def _written(self, step: Step, found: Found) -> Found | None:
+        """Done if the place holds this step's password; earlier versions stored no digest of it."""
+        if (password := self.sinks(step.inputs["sink"]).read()) is None:
+            return None
+        return {} if found.get("digest") in (None, password.fingerprint(_DIGEST_KEY)) else None
 
     def _activate(self, step: Step, found: Found) -> Wait[Found]:
         password = self._read(step.inputs["sink"])
@@ -158,6 +172,26 @@ def new_password() -> Secret:
     """A random password of letters and digits."""
     alphabet = string.ascii_letters + string.digits
     return Secret("".join(secrets.choice(alphabet) for _ in range(PASSWORD_LENGTH)))
+
+
+def _uses(step: Step, _: Found) -> Uses:
+    places = [step.inputs[name].partition(":") for name in _SINKS if name in step.inputs]
+    return Uses(
+        files=tuple(where for kind, _, where in places if kind == "file"),
+        keyring=tuple(where for kind, _, where in places if kind == "keyring"),
+        settings=("first client",),
+    )
+
+
+def _upgraded(step: Step, plan: Plan) -> Step:
+    """The step with absolute paths. Earlier versions stored them as typed, and in full in the texts of the plan."""
+    said = {
+        each.inputs["sink"]: f"file:{path[1]}"
+        for each in plan.steps
+        if each.action is Action.WRITE_SECRET and (path := _SAID_PATH.search(each.says))
+    }
+    known = {name: said[word] for name, word in step.inputs.items() if name in _SINKS and word in said}
+    return replace(step, inputs={**step.inputs, **known})
 
 
 def _activating(sink: str) -> Step:

@@ -15,8 +15,9 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
 from hsmctl.change.plan_builder import PlanBuilder
 from hsmctl.change.ports import Journal
-from hsmctl.change.rules.operation import Found
+from hsmctl.change.rules.operation import Found, OperationFailed
 from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.initialization_ports import Authorities, HardwareIdentity, InitializationStore
 from hsmctl.cluster.ports import CertificateChecker
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
@@ -28,10 +29,19 @@ from hsmctl.cluster.rules.initialization import (
     check_unchanged,
     initialization_status,
 )
-from hsmctl.cluster.rules.initialization_steps import fetch_step, sign_step, submit_step, verify_step
+from hsmctl.cluster.rules.initialization_steps import (
+    fetch_step,
+    sign_step,
+    sign_uses,
+    submit_step,
+    verify_step,
+    verify_uses,
+)
 from hsmctl.cluster.rules.scale import emptiest_zones
 
 CSR, SIGNED, ANCHOR = "csr.pem", "signed.pem", "anchor.pem"
+_NEW_CA = "new-ca.pem"
+"""The certificate of a CA that was made for the cluster; it tells that CA's files from others of the same name."""
 _SHOWN = {"hsm": "hsm.pem", "aws_hardware": "aws-hardware.pem", "manufacturer_hardware": "manufacturer-hardware.pem"}
 """Files for the certificates that AWS shows only until the cluster is initialized."""
 
@@ -119,6 +129,9 @@ class InitializationService:
         if ceremony.verified_sha256 != now:
             raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
         csr = cluster.certificates.csr or ""
+        if named.get("ca") == "new":
+            begun = self.ceremonies.document(name, _NEW_CA)
+            self.authorities.create(named, begun, lambda made: self.ceremonies.keep(name, {_NEW_CA: made}))
         authority = self.authorities.open(named)
         signed, anchor = authority.sign(csr), authority.certificate()
         said = self.certificate_checker.check_signed(csr, signed, anchor, self.clock.now())
@@ -139,7 +152,8 @@ class InitializationService:
             Conflict: a step is missing, or the CSR has changed.
         """
         self._check_may_submit(cluster)
-        steps = submit_step(), wait_cluster_step("initialized")
+        anchor = {"anchor_sha256": self.ceremonies.load(cluster.cluster_id).anchor_sha256}
+        steps = replace(submit_step(), inputs=anchor), wait_cluster_step("initialized")
         warnings = self._expiry_warnings(self._document(cluster.cluster_id, ANCHOR))
         return self.drafts.plan(f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
 
@@ -162,6 +176,8 @@ class InitializationService:
         steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.authorities.words(named)))
         warnings = ("the hardware is not verified: the cluster stays marked UNVERIFIED",) if "skip" in identity else ()
         warnings = (*warnings, *self._expiry_warnings(self.authorities.known_certificate(named)))
+        if signer := self.ceremonies.load(cluster.cluster_id).signed_by:
+            warnings = (*warnings, f"the CSR is not signed again: the certificate from {signer} is submitted")
         steps = (*steps, submit_step(), wait_cluster_step("initialized"))
         return self.drafts.plan(f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
 
@@ -169,8 +185,8 @@ class InitializationService:
         """The runner of each step of an initialization."""
         return {
             Action.WAIT_CSR: Runner(self._run_fetch),
-            Action.VERIFY_IDENTITY: Runner(self._run_verify),
-            Action.SIGN_CSR: Runner(self._run_sign),
+            Action.VERIFY_IDENTITY: Runner(self._run_verify, uses=lambda step, _: verify_uses(step)),
+            Action.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses),
             Action.INITIALIZE: Runner(self._run_submit, self._submitted),
         }
 
@@ -196,21 +212,30 @@ class InitializationService:
         yield from ceremony.statements
         return {"identity": "UNVERIFIED" if ceremony.unverified else "verified"}
 
+    def _sign_uses(self, step: Step, found: Found) -> Uses:
+        return Uses() if self.ceremonies.load(found["cluster_id"]).signed_csr_sha256 else sign_uses(step)
+
     def _run_sign(self, step: Step, found: Found) -> Wait[Found]:
         cluster = self.cluster(found["cluster_id"])
         ceremony = self.ceremonies.load(cluster.cluster_id)
         if ceremony.signed_csr_sha256 == self._csr_sha256(cluster):
             # Use the stored signature: signing again would make another certificate for the same key.
-            yield "the CSR is already signed"
+            yield f"the CSR is already signed by {ceremony.signed_by}"
         else:
             yield "signing"
             ceremony = self.sign(cluster, step.inputs)
         return {"signed_sha256": ceremony.signed_sha256, "anchor_sha256": ceremony.anchor_sha256}
 
-    def _run_submit(self, _: Step, found: Found) -> Wait[Found]:
+    def _run_submit(self, step: Step, found: Found) -> Wait[Found]:
         cluster = self.cluster(found["cluster_id"])
         self._check_may_submit(cluster)
         name = cluster.cluster_id
+        ceremony = self.ceremonies.load(name)
+        if {**step.inputs, **found}.get("anchor_sha256", ceremony.anchor_sha256) != ceremony.anchor_sha256:
+            why = f"since this operation started, {ceremony.signed_by} has signed its CSR"
+            raise OperationFailed(
+                f"{name} would get another CA", why, f"to accept it: hsmctl cluster init submit {name}"
+            )
         signed, anchor = (self._document(name, file) for file in (SIGNED, ANCHOR))
         yield "calling InitializeCluster"
         self._note(name, "InitializeCluster called", {})

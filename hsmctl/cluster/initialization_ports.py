@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
@@ -75,6 +75,15 @@ class PasswordStorage(Protocol):
         """The place, such as `file /media/a/admin.txt`."""
         ...
 
+    @property
+    def word(self) -> str:
+        """The text that names the place in a plan; two texts for one place are equal."""
+        ...
+
+    def check_free(self) -> None:
+        """Raise Conflict if the place already holds something."""
+        ...
+
     def put(self, secret: Secret) -> None:
         """Store the secret durably.
 
@@ -124,11 +133,21 @@ class InitializationStore(Protocol):
 class Authorities(Protocol):
     """Opens the CA that a plan names. The name is stored in the journal and holds no secret."""
 
+    def create(self, named: Mapping[str, str], begun: str | None, remember: Callable[[str], None]) -> None:
+        """Write the files of a new CA, or complete them if they belong to the certificate `begun`.
+
+        `remember` gets the certificate before a file is written.
+
+        Raises:
+            UsageError: one of the files exists and is not of this CA.
+        """
+        ...
+
     def open(self, named: Mapping[str, str]) -> Authority:
         """The CA.
 
         Raises:
-            Conflict: the CA does not exist, or the files for a new one do.
+            Conflict: the CA does not exist.
             UsageError: no CA is named.
         """
         ...

@@ -18,8 +18,10 @@ from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.operations import Reader
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Effect, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.host.cli_hosts import ConsoleService
 from hsmctl.host.cli_ports import Console
+from hsmctl.host.rules.key_place import key_uses
 from hsmctl.host.rules.quorum import check_enough_left, largest
 from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER, check_may_touch
 
@@ -60,6 +62,23 @@ class AdminAccess:
     def step(self, action: Action, says: str, effect: Effect = Effect.CHANGE, **inputs: str) -> Step:
         """A step that the admin runs through the client host."""
         return Step(action=action, says=says, effect=effect, inputs={**self.inputs, **inputs})
+
+
+def host_uses(step: Step, _: Found) -> Uses:
+    """What a step uses that only reads through its client host."""
+    return Uses(clients=(step.inputs["host"],))
+
+
+def crypto_user_uses(step: Step, _: Found) -> Uses:
+    """What a step uses in which the context's crypto user logs in on a client host."""
+    return Uses(clients=(step.inputs["host"],), settings=("user",))
+
+
+def admin_uses(step: Step, _: Found) -> Uses:
+    """What a step of `AdminAccess.step` uses if the admin logs in; its input `key` is another signing key."""
+    inputs = step.inputs
+    keys = key_uses(inputs["admin_key"], inputs.get("key", ""))
+    return replace(keys, files=(*keys.files, inputs["bundle"]), clients=(inputs["host"],))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

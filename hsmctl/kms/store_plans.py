@@ -69,6 +69,7 @@ class StorePlans:
         login = (preflight.user_can_log_in(facts, "leave out --ask-password"),) if typed else ()
         required = _waivable((*preflight.cluster_requirements(facts, 2), *login))
         setting = () if typed else (self._set_password(access),)
+        access = replace(access, host=setting[0].inputs["host"]) if setting else access
         planned = (*setting, steps.create_step(name, anchor, access, typed=typed))
         return self._plan(
             f"create key store {name}", cluster.cluster_id, planned, (*self.checks.of_new_store(facts), *required, fits)
@@ -122,14 +123,15 @@ class StorePlans:
         return replace(plan, subject=store.store_id, warnings=(*plan.warnings, stays))
 
     def _repair_steps(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None) -> Iterator[Step]:
-        if store.state == CONNECTED and password is KmsPassword.NEW:
+        setting = (self._set_password(access),) if password is KmsPassword.NEW else ()
+        access = replace(access, host=setting[0].inputs["host"]) if setting else access
+        if store.state == CONNECTED and setting:
             yield steps.login_step(access)
         if store.state != DISCONNECTED:
             yield from steps.disconnect_steps(store)
         if access.cluster_id != store.cluster_id:
             yield steps.move_step(store, access.cluster_id)
-        if password is KmsPassword.NEW:
-            yield self._set_password(access)
+        yield from setting
         if password is not None:
             yield steps.give_password_step(store, access, typed=password is KmsPassword.ASK)
         yield from steps.connect_steps(store)
@@ -151,7 +153,7 @@ class StorePlans:
         except HsmctlError as error:
             fix = f"{error.hint}; or set the password yourself and add --ask-password"
             ready = (Precondition(what="a client host can change kmsuser", holds=False, why=str(error), way_out=fix),)
-        return steps.set_password_step(replace(access, host=ready[0].inputs.get("host", "")), ready)
+        return steps.set_password_step(replace(access, host=ready[0].inputs.get("host", access.host)), ready)
 
     def _no_outage(self, store: KeyStore) -> tuple[Precondition, ...]:
         if store.state != CONNECTED:

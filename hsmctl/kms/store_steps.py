@@ -22,7 +22,8 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.ports import Journal
 from hsmctl.change.rules.operation import Found, OperationFailed
 from hsmctl.change.rules.plan import Action, Effect, Precondition, Step
-from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, ChangePreconditions
+from hsmctl.change.rules.uses import Uses
+from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, ChangePreconditions, admin_uses
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
 from hsmctl.kms.ports import StoreChanges
@@ -110,6 +111,11 @@ def _step(action: Action, says: str, store: KeyStore, permission: str, **inputs:
     return Step(action=action, says=says, inputs={"store_id": store.store_id, **inputs}, permissions=(permission,))
 
 
+def _password_uses(step: Step, found: Found) -> Uses:
+    """A resumed step sets the password again, unless it is typed."""
+    return Uses() if step.inputs["typed"] else admin_uses(step, found)
+
+
 def _wait_step(store: KeyStore, state: str, says: str) -> Step:
     return replace(_step(Action.WAIT_STORE, says, store, _DESCRIBE, state=state), effect=Effect.WAIT)
 
@@ -134,10 +140,10 @@ class StoreRunners:
     def runners(self) -> Mapping[Action, Runner]:
         """The runner of each action."""
         return {
-            Action.PROVE_LOGIN: Runner(self._log_in),
-            Action.SET_KMS_USER: Runner(self._set_password, repeat),
-            Action.CREATE_STORE: Runner(self._create, self._created, late=self.late),
-            Action.GIVE_PASSWORD: Runner(self._give_password, repeat),
+            Action.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses),
+            Action.SET_KMS_USER: Runner(self._set_password, repeat, uses=admin_uses),
+            Action.CREATE_STORE: Runner(self._create, self._created, late=self.late, uses=_password_uses),
+            Action.GIVE_PASSWORD: Runner(self._give_password, repeat, uses=_password_uses),
             Action.MOVE_STORE: Runner(self._move, repeat),
             Action.CONNECT_STORE: Runner(self._connect, lambda step, _: self._is(step, CONNECTING, CONNECTED, FAILED)),
             Action.DISCONNECT_STORE: Runner(

@@ -21,6 +21,7 @@ from hsmctl.change.ports import Journal
 from hsmctl.change.rules.operation import Found, OperationFailed
 from hsmctl.change.rules.plan import Action, Step
 from hsmctl.cluster.clusters import ClusterService
+from hsmctl.host.change_preconditions import crypto_user_uses, host_uses
 from hsmctl.recovery.drill_client import DrillReader
 from hsmctl.recovery.drill_removal import DrillRemoval
 from hsmctl.recovery.io.manifest_files import read_manifest
@@ -56,9 +57,9 @@ class DrillRunners:
             Action.ADMIT_CLIENT: _going_on(Runner(self._admit)),
             Action.CREATE_HSM: _going_on(usual[Action.CREATE_HSM]),
             Action.WAIT_HSM: _going_on(usual[Action.WAIT_HSM]),
-            Action.COMPARE_MANIFEST: Runner(self._compare, self._recorded),
+            Action.COMPARE_MANIFEST: Runner(self._compare, self._recorded, uses=crypto_user_uses),
             **self.removal.runners(),
-            Action.UNCONFIGURE_CLIENT: Runner(self._unconfigure),
+            Action.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses),
             Action.REPORT_DRILL: Runner(self._report),
         }
         return Playbook({action: _on_temporary(runner) for action, runner in runners.items()})
@@ -147,7 +148,7 @@ def _on_temporary(runner: Runner) -> Runner:
     def look(step: Step, found: Found) -> Found | None:
         return runner.look(step, known(step, found)) if runner.look else None
 
-    return Runner(run, look, late=runner.late)
+    return Runner(run, look, late=runner.late, uses=runner.uses)
 
 
 def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:

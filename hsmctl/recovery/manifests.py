@@ -11,7 +11,6 @@ from pathlib import Path
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.ports import Clock
-from hsmctl.base.private_files import private_folder
 from hsmctl.change.ports import Journal
 from hsmctl.host.cli_ports import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
@@ -62,8 +61,8 @@ class ManifestService:
             signed.write(copy)
         what = {"cluster": cluster.cluster_id, "what": "manifest signed"}
         self.journal.append(_RECORD, {**what, "sha256": signed.digest, "signer": signed.signer})
-        file = private_folder(self.folder / cluster.cluster_id) / manifest.taken_at.astimezone(UTC).strftime(_NAME)
-        signed.write(file)
+        file = self.folder / cluster.cluster_id / manifest.taken_at.astimezone(UTC).strftime(_NAME)
+        signed.keep(file)
         return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer)
 
     def kept(self, cluster_id: str) -> dict[datetime, Path]:

@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.activation import PASSWORD_LENGTH, new_password
 from hsmctl.cluster.io.password_storage import sink
 
@@ -149,6 +150,7 @@ def test_the_password_stays_saved_if_the_answer_is_lost(tmp_path: Path) -> None:
         ("", "file:/x", "anna", "--sink is missing"),
         ("file:/x", "", "anna", "two different places"),
         ("file:/x", "file:/x", "anna", "two different places"),
+        ("file:/x", "file:/y/../x", "anna", "two different places"),
         ("file:/x", "file:/y", "admin", "is not admin"),
         ("file:/x", "file:/y", "a:b", "is not admin"),
         ("paper", "file:/y", "anna", "neither a file"),
@@ -167,9 +169,9 @@ def test_an_existing_password_file_is_not_overwritten(tmp_path: Path) -> None:
     _, facade, _ = prepared(tmp_path)
     (tmp_path / "admin").write_text("somebody's")
     (tmp_path / "admin").chmod(0o600)
-    with pytest.raises(Conflict, match="not overwritten"):
+    with pytest.raises(Conflict, match="the file exists"):
         run(facade, tmp_path)
-    with pytest.raises(Conflict, match="not overwritten"):
+    with pytest.raises(Conflict, match="the file exists"):
         sink(f"file:{tmp_path / 'admin'}").put(new_password())
 
 
@@ -200,3 +202,55 @@ def test_no_password_is_made_if_the_client_host_cannot_reach_the_hsm(tmp_path: P
     with pytest.raises(Conflict, match="reaches the HSM"):
         run(facade, tmp_path)
     assert not (tmp_path / "admin").exists()
+
+
+def interrupted(outside: world.World, facade: Hsmctl, plan: Plan, records: int) -> None:
+    assert isinstance(outside.journal, MortalJournal)
+    outside.journal.left, outside.journal.late = records, True
+    with pytest.raises(Killed):
+        list(facade.operations.apply(plan, facade.playbook("cluster")))
+
+
+@pytest.mark.parametrize("stored_with", ["", "in", "into"])
+def test_a_resume_in_another_folder_uses_the_planned_files(
+    stored_with: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    outside, facade, hsm = prepared(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    plan = facade.activation.plan(facade.cluster.only(None), "file:admin", "file:anna", "anna")
+    if stored_with:  # earlier versions stored the paths as typed, and had this word in their texts
+        steps = (
+            replace(
+                step,
+                says=step.says.replace(" in file", f" {stored_with} file"),
+                inputs={name: value.replace(f"{tmp_path}/", "") for name, value in step.inputs.items()},
+            )
+            for step in plan.steps
+        )
+        plan = replace(plan, steps=tuple(steps))
+    interrupted(outside, facade, plan, 3)
+    (tmp_path / "other").mkdir()
+    monkeypatch.chdir(tmp_path / "other")
+    sink("file:admin").put(Secret("of another cluster"))
+    run(facade, tmp_path)
+    assert {name: (tmp_path / name).read_text().strip() for name in ("admin", "anna")} == hsm.passwords
+    assert [each.name for each in Path().iterdir()] == ["admin"]
+
+
+def test_a_password_file_that_appears_meanwhile_is_neither_used_nor_replaced(tmp_path: Path) -> None:
+    outside, facade, hsm = prepared(tmp_path)
+    words = (f"file:{tmp_path / 'admin'}", f"file:{tmp_path / 'anna'}")
+    interrupted(outside, facade, facade.activation.plan(facade.cluster.only(None), *words, "anna"), 2)
+    sink(words[0]).put(Secret("of another cluster"))
+    with pytest.raises(Conflict, match="the file exists"):
+        run(facade, tmp_path)
+    assert (hsm.passwords, (tmp_path / "admin").read_text()) == ({}, "of another cluster\n")
+
+
+def test_an_empty_file_stays_until_the_password_is_saved(tmp_path: Path) -> None:
+    _, facade, hsm = prepared(tmp_path)
+    (tmp_path / "admin").touch()
+    facade.activation.plan(facade.cluster.only(None), f"file:{tmp_path / 'admin'}", "file:/y", "anna")
+    assert (tmp_path / "admin").exists()
+    run(facade, tmp_path)
+    assert (tmp_path / "admin").read_text().strip() == hsm.passwords["admin"]

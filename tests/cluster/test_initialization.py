@@ -306,6 +306,59 @@ def test_a_new_ca_key_is_encrypted_and_outside_the_state_folder(tmp_path: Path) 
     assert "PRIVATE KEY" not in kept
 
 
+def new_ca(folder: Path) -> tuple[Estate, dict[str, str]]:
+    (folder / "state").mkdir()
+    estate = Estate(folder / "state", with_hsm())
+    estate.service().verify(estate.cluster(), {})
+    return estate, {"ca": "new", "key": f"{folder}/ca.key", "certificate": f"{folder}/ca.key.crt", "name": "CA"}
+
+
+@pytest.mark.parametrize("there", [("key",), ("certificate",), ("key", "certificate")])
+def test_a_new_ca_neither_replaces_nor_uses_other_files(there: tuple[str, ...], tmp_path: Path) -> None:
+    estate, named = new_ca(tmp_path)
+    other = {"key": b"another key", "certificate": CUSTOMER.pem.encode()}
+    for name in there:
+        Path(named[name]).write_bytes(other[name])
+    with pytest.raises(UsageError, match="the file exists"):
+        estate.service().sign(estate.cluster(), named)
+    assert {each.read_bytes() for each in tmp_path.glob("ca.*")} == {other[name] for name in there}
+
+
+@pytest.mark.parametrize("has_certificate", [True, False])
+def test_an_interrupted_new_ca_is_completed_with_its_key(tmp_path: Path, *, has_certificate: bool) -> None:
+    estate, named = new_ca(tmp_path)
+    with pytest.raises(Killed):
+        estate.service(estate.journal(1)).sign(estate.cluster(), named)
+    made = {each: each.read_bytes() for each in tmp_path.glob("ca.*")}
+    if not has_certificate:
+        Path(named["certificate"]).unlink()
+    assert estate.service().sign(estate.cluster(), named).signed_sha256
+    assert {each: each.read_bytes() for each in tmp_path.glob("ca.*")} == made
+
+
+def test_a_stored_relative_path_is_refused_until_it_is_not_needed(tmp_path: Path) -> None:
+    estate, named = new_ca(tmp_path)
+    plan = estate.service().plan(estate.cluster(), {**named, "key": "ca.key"}, {})
+    dying, journal = estate.journal(1, written=True), estate.journal()
+    with pytest.raises(Killed):
+        list(estate.operations(dying).apply(plan, estate.playbook(dying)))
+    with pytest.raises(Conflict, match=r"which file ca\.key was"):
+        list(estate.operations(journal).resume("OP0", estate.playbook(journal), confirmed=True))
+    estate.service().sign(estate.cluster(), named)
+    estate.run()
+    assert len(estate.plane.claims) == 1
+
+
+def test_a_planned_submission_does_not_send_a_later_ca(tmp_path: Path) -> None:
+    estate, named = new_ca(tmp_path)
+    estate.service().sign(estate.cluster(), OURS)
+    plan, journal = estate.service().plan_submit(estate.cluster()), estate.journal()
+    estate.service().sign(estate.cluster(), named)
+    with pytest.raises(Conflict, match="would get another CA"):
+        list(estate.operations(journal).apply(plan, estate.playbook(journal)))
+    assert not estate.plane.claims
+
+
 def test_a_protected_context_needs_a_reason_for_a_software_ca(tmp_path: Path) -> None:
     estate = Estate(tmp_path, with_hsm(), protected=True)
     service = estate.service()

@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.output_files import write_output
 from hsmctl.base.text_file import read_text
+from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.rules.quorum import ApprovalBundle, bundle_text, parse_bundle
-
-_MODE = 0o644
-"""Approvers must be able to read a bundle. It contains a digest and signatures, no secret."""
 
 
 class FileBundles:
     """Reads and writes bundle files."""
 
     def write(self, path: str, bundle: ApprovalBundle) -> None:
-        """Write the bundle atomically."""
-        try:
-            write_atomically(Path(path), f"{bundle_text(bundle)}\n".encode(), _MODE)
-        except OSError as error:
-            raise UsageError(
-                path, error.strerror or str(error), "choose a file in a folder that you can write to"
-            ) from error
+        """Write the bundle atomically; it replaces only an earlier bundle."""
+        kind = BUNDLE
+        with suppress(UsageError, Conflict, OSError):
+            if Path(path).is_file() and self.read(path):
+                kind = replace(BUNDLE, earlier=b"")  # a bundle in any encoding, as Windows saves it
+        write_output(Path(path), kind, f"{bundle_text(bundle)}\n".encode())
 
     def read(self, path: str) -> ApprovalBundle:
         """Read a bundle."""

@@ -17,12 +17,14 @@ class Uses:
 
     files: tuple[str, ...] = ()
     """Paths on the machine that runs hsmctl, to read or to write."""
+    keyring: tuple[str, ...] = ()
+    """Entries of this machine's keyring."""
     clients: tuple[str, ...] = ()
     """Names of the context's client hosts."""
     tokens: tuple[str, ...] = ()
-    """Names of the context's tokens; other names, such as HSM ids, are ignored."""
+    """Names or labels of the context's tokens; other names, such as HSM ids, are ignored."""
     settings: tuple[str, ...] = ()
-    """Keys of the context that name files, such as `customer_ca`."""
+    """Defaults of the context: `customer_ca`, `hardware_roots`, `user` or `first client`."""
 
 
 def absolute(path: str | os.PathLike[str]) -> str:

@@ -10,7 +10,10 @@ import click
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import ContextKind
+from hsmctl.change.rules.uses import absolute
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
+from hsmctl.cluster.output_kinds import NEW_CA_KEY
 from hsmctl.token.rules.key_name import KeyName
 
 FILE = click.Path(path_type=Path, dir_okay=False)
@@ -40,7 +43,9 @@ _CA_DECLARED = (
         "--ca-token", metavar="NAME", help="Token that holds the CA's key. Without --ca-cert, also its certificate."
     ),
     click.option(
-        "--ca-key-out", type=FILE, help="Create a new CA: write its key to this file and its certificate to FILE.crt."
+        "--ca-key-out",
+        type=OutputPath(NEW_CA_KEY, dir_okay=False),
+        help="Create a new CA: write its key to this file and its certificate to FILE.crt.",
     ),
     click.option("--ca-name", metavar="NAME", default="CloudHSM customer CA", help="Common name of the new CA."),
     click.option(
@@ -69,9 +74,9 @@ def _named_authority(session: Session, typed: Mapping[str, object]) -> dict[str,
     """The chosen CA in the form that plans store; the default in the lab is the lab's own CA.
 
     Raises:
-        UsageError: the options do not fit together, or the file for the new key exists.
+        UsageError: the options do not fit together.
     """
-    told = {name: str(value) for name, value in typed.items() if value}
+    told = {name: absolute(value) if isinstance(value, Path) else str(value) for name, value in typed.items() if value}
     extra = {"accepted": told["accept_software_ca"]} if "accept_software_ca" in told else {}
     if "ca_passphrase_file" in told:
         extra["passphrase_file"] = told["ca_passphrase_file"]
@@ -82,15 +87,10 @@ def _named_authority(session: Session, typed: Mapping[str, object]) -> dict[str,
     if "ca_token" in told:
         return _on_token(session, told)
     if "ca_key" in told and "ca_cert" in told:
-        return {"ca": "file", "key": told["ca_key"], "certificate": told["ca_cert"], **extra}
+        return {"ca": "file", "key": absolute(told["ca_key"]), "certificate": told["ca_cert"], **extra}
     if "ca_key_out" in told:
-        key = Path(told["ca_key_out"])
-        certificate = key.with_name(f"{key.name}.crt")
-        if key.exists() or certificate.exists():
-            raise UsageError(
-                f"--ca-key-out {key}", "the file exists and is not overwritten", "--ca-key uses an existing key"
-            )
-        return {"ca": "new", "key": str(key), "certificate": str(certificate), "name": told["ca_name"], **extra}
+        key = told["ca_key_out"]
+        return {"ca": "new", "key": key, "certificate": f"{key}.crt", "name": told["ca_name"], **extra}
     if "signed_cert" in told and "trust_anchor" in told:
         return {"ca": "offline", "signed": told["signed_cert"], "anchor": told["trust_anchor"]}
     if not chosen and session.hsmctl.context.kind is ContextKind.LAB:

@@ -13,13 +13,17 @@ import click
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.output_files import write_output
 from hsmctl.base.text_format import instant
+from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, run_change
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Check, Level, Page, View
 from hsmctl.cluster.commands.ca_options import FILE, authority_options
+from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.cluster.rules.initialization import Initialization, InitializationStatus, InitializationStep
 
 
@@ -68,7 +72,8 @@ def _identity_options(function: Callable[..., int]) -> Callable[..., int]:
             raise UsageError(
                 "root certificates", "one of two is missing", "give both --aws-root and --manufacturer-root"
             )
-        roots = {"aws_root": str(aws_root), "manufacturer_root": str(manufacturer_root)} if aws_root else {}
+        typed = {"aws_root": aws_root, "manufacturer_root": manufacturer_root}
+        roots = {name: absolute(path) for name, path in typed.items() if path}
         identity = {"skip": skip_identity} if skip_identity else roots
         return function(*values, identity=identity, **named)
 
@@ -113,7 +118,7 @@ def run(
 
 @verb("csr", "hsmctl cluster init csr", "hsmctl cluster init csr --out request.pem")
 @click.argument("cluster", required=False)
-@click.option("--out", type=FILE, help="Write the CSR to this file, for an offline CA.")
+@click.option("--out", type=OutputPath(CSR_FILE, dir_okay=False), help="Write the CSR to this file, for an offline CA.")
 @click.option("--restart", is_flag=True, help="Start again with the current CSR; verify and sign again.")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
@@ -123,7 +128,7 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
     ceremony = session.hsmctl.ceremony.fetch(found, restart=restart)
     text = found.certificates.csr or ""
     if out is not None:
-        _write(out, text)
+        write_output(out, CSR_FILE, text.encode())
     shown = CsrRow(cluster_id=found.cluster_id, csr=text, csr_sha256=ceremony.csr_sha256)
     return session.show(CSR, shown, region=found.region)
 
@@ -222,13 +227,6 @@ def _shown(
         submitted_at=ceremony.submitted_at,
         transcript=transcript,
     )
-
-
-def _write(path: Path, text: str) -> None:
-    try:
-        path.write_text(text)
-    except OSError as error:
-        raise UsageError(f"--out {path}", error.strerror or str(error), "give a file that you can write") from error
 
 
 def _lines(shown: InitializationRow, page: Page) -> Iterator[str]:

@@ -9,12 +9,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.ports import Clock
-from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_file import read_bytes
 from hsmctl.cluster.initialization_ports import Authority
+from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
 
 Named = Mapping[str, str]
 
@@ -47,25 +48,48 @@ class NamedAuthorities:
         self._state_folder = state_folder
         self._protected = protected
 
+    def create(self, named: Named, begun: str | None, remember: Callable[[str], None]) -> None:
+        """Write the files of a new CA, or complete them if they belong to the certificate `begun`.
+
+        Raises:
+            Denied: as `open`.
+            UsageError: one of the files exists and is not of this CA, or the key would be in the state folder.
+        """
+        from hsmctl.cluster.io.ca_signing import create_ca, matching_key
+
+        self._check_software(named)
+        key, certificate = Path(named["key"]), Path(named["certificate"])
+        if key.resolve().is_relative_to(self._state_folder.resolve()):
+            raise UsageError(
+                f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
+            )
+        if begun and key.is_file() and not certificate.exists():
+            matching_key(begun.encode(), _read(named["key"], _all_blocks).encode(), self._passphrase(named))
+            write_output(certificate, NEW_CA_FILE, begun.encode())
+        elif not (begun and key.is_file() and _read(named["certificate"]) == begun):
+            check_outputs((key, NEW_CA_KEY))
+            made, sealed = create_ca(named["name"], self._passphrase(named), self._clock.now(), rsa_key=False)
+            remember(made.decode())
+            write_output(key, NEW_CA_KEY, sealed)
+            write_output(certificate, NEW_CA_FILE, made)
+
     def open(self, named: Named) -> Authority:
         """The CA.
 
         Raises:
             Conflict: the CA's files cannot be read.
             Denied: the context is protected and --accept-software-ca was not given.
-            UsageError: no CA is named, or the new key would be in the state folder.
+            UsageError: no CA is named.
         """
         if named.get("ca") in _SOFTWARE:
             self._check_software(named)
         match named.get("ca"):
             case "context" if self._context_authority is not None:
                 return self._context_authority
-            case "file":
+            case "file" | "new":
                 return _FileAuthority(named, self._passphrase, self._clock)
             case "token":
                 return self._token(named, _read(named["certificate"]) if "certificate" in named else "")
-            case "new":
-                return self._new(named)
             case "offline":
                 return _OfflineAuthority(named)
         raise UsageError("no CA given", "the CSR needs a CA that signs it", _HINT)
@@ -93,22 +117,6 @@ class NamedAuthorities:
                 "the context is protected, and a key file can be copied",
                 "--accept-software-ca REASON",
             )
-
-    def _new(self, named: Named) -> Authority:
-        """A new CA; if its files already exist, they are used."""
-        from hsmctl.cluster.io.ca_signing import create_ca
-
-        key, certificate = Path(named["key"]), Path(named["certificate"])
-        if key.resolve().is_relative_to(self._state_folder.resolve()):
-            raise UsageError(
-                f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
-            )
-        if not certificate.exists():
-            # A key without a certificate is left from an interrupted run and has signed nothing.
-            made, sealed = create_ca(named["name"], self._passphrase(named), self._clock.now(), rsa_key=False)
-            write_private(key, sealed)
-            write_private(certificate, made)
-        return _FileAuthority(named, self._passphrase, self._clock)
 
 
 class _FileAuthority:

@@ -13,7 +13,7 @@ from typing import Self
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict
 from hsmctl.base.ports import Clock
-from hsmctl.base.private_files import write_private
+from hsmctl.base.private_files import set_aside, write_private
 from hsmctl.base.secret import Secret
 
 CERTIFICATE = "customer-ca.pem"
@@ -79,8 +79,8 @@ class SoftwareAuthority:
     def _read(self, name: str) -> bytes:
         """Read a file of the CA."""
         if self._new_name and not (self._folder / CERTIFICATE).exists():
-            # A key without a certificate is left from an interrupted run and has signed nothing.
-            (self._folder / KEY).unlink(missing_ok=True)
+            if (self._folder / KEY).exists():  # left from an interrupted run, or its certificate was moved
+                set_aside(self._folder / KEY)
             self.create(self._folder, self._passphrase(), self._new_name, self._clock)
         try:
             return (self._folder / name).read_bytes()

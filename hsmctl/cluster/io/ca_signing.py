@@ -47,10 +47,15 @@ def sign_csr(csr: str, authority: bytes, key: bytes, passphrase: Secret, moment:
     """
     request = requested(csr)
     issuer = x509.load_pem_x509_certificate(authority)
-    issuer_key = _opened(key, passphrase)
-    if issuer_key.public_key() != issuer.public_key():
+    return issued(request, issuer, matching_key(authority, key, passphrase), hashes.SHA384(), moment)
+
+
+def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
+    """Decrypt the key of a CA's certificate; raises the errors of `sign_csr`."""
+    opened = _opened(key, passphrase)
+    if opened.public_key() != x509.load_pem_x509_certificate(authority).public_key():
         raise Conflict("the CA's files do not match", "the key is not that of the certificate", "restore both files")
-    return issued(request, issuer, issuer_key, hashes.SHA384(), moment)
+    return opened
 
 
 def issued(

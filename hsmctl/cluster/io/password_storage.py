@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import os
+import stat
+from contextlib import suppress
 from pathlib import Path
 
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.file_errors import explained
+from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
+from hsmctl.change.rules.uses import absolute
 from hsmctl.cluster.initialization_ports import PasswordStorage
 
 
@@ -19,7 +23,8 @@ def sink(word: str) -> PasswordStorage:
     """
     kind, _, where = word.partition(":")
     if kind == "file" and where:
-        return PasswordFile(Path(where).expanduser().absolute())
+        path = Path(absolute(where))
+        return PasswordFile(Path(os.path.realpath(path.parent), path.name))
     service, _, user = where.partition("/")
     if kind == "keyring" and service and user:
         return PasswordKeyring(service, user)
@@ -41,6 +46,17 @@ class PasswordFile:
         """The place, for messages."""
         return f"file {self._path}"
 
+    @property
+    def word(self) -> str:
+        """The text that names this file in any folder."""
+        return f"file:{self._path}"
+
+    def check_free(self) -> None:
+        """Refuse a file that exists. Its folder may be missing until the password is saved."""
+        if not self._is_empty():
+            with suppress(Denied):
+                check_outputs((self._path, NEW_SECRET))
+
     def put(self, secret: Secret) -> None:
         """Store the secret durably.
 
@@ -48,31 +64,23 @@ class PasswordFile:
             Conflict: the file exists.
             Denied: the file cannot be created.
         """
-        try:
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_NOFOLLOW
-            descriptor = os.open(self._path, flags, 0o600)
-        except FileExistsError as error:
-            raise Conflict(self.says, "it exists and is not overwritten", "choose another file") from error
-        except OSError as error:
-            raise Denied(self.says, error.strerror or str(error), "choose a folder that you can write to") from error
-        try:
-            with explained(self._path, "written"), os.fdopen(descriptor, "wb") as stream:
-                stream.write(secret.reveal().encode() + b"\n")
-                stream.flush()
-                os.fsync(descriptor)
-        except HsmctlError:
-            # A part of a password is worse than none: the next run would take it for the whole.
-            self._path.unlink(missing_ok=True)
-            raise
+        if self._is_empty():
+            with explained(self._path, "written"):
+                self._path.unlink()
+        write_output(self._path, NEW_SECRET, secret.reveal().encode() + b"\n")
 
     def read(self) -> Secret | None:
-        """The stored secret; None if there is no file. An empty file, which a crash can leave, is deleted."""
-        if not self._path.exists():
-            return None
-        if not self._path.stat().st_size:
-            self._path.unlink()
-            return None
+        """The stored secret; None if there is no file, or an empty one."""
+        with explained(self._path, "read"):
+            if not self._path.exists() or self._is_empty():
+                return None
         return read_secret(Source(SourceKind.FILE, (str(self._path),)), _nobody)
+
+    def _is_empty(self) -> bool:
+        with suppress(OSError):
+            found = self._path.lstat()
+            return stat.S_ISREG(found.st_mode) and not found.st_size
+        return False
 
 
 class PasswordKeyring:
@@ -87,6 +95,16 @@ class PasswordKeyring:
         """The place, for messages."""
         return f"keyring {self._service}/{self._user}"
 
+    @property
+    def word(self) -> str:
+        """The text that names this entry."""
+        return f"keyring:{self._service}/{self._user}"
+
+    def check_free(self) -> None:
+        """Refuse an entry that exists."""
+        if self.read() is not None:
+            raise Conflict(self.says, "it exists and is not overwritten", "choose another entry")
+
     def put(self, secret: Secret) -> None:
         """Store the secret.
 
@@ -97,8 +115,7 @@ class PasswordKeyring:
         import keyring
         from keyring.errors import KeyringError
 
-        if self.read() is not None:
-            raise Conflict(self.says, "it exists and is not overwritten", "choose another entry")
+        self.check_free()
         try:
             keyring.set_password(self._service, self._user, secret.reveal())
         except KeyringError as error:

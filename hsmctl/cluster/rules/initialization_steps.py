@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.change.rules.plan import Action, Effect, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.rules.cluster_steps import DESCRIBES
 
 
@@ -22,9 +23,27 @@ def verify_step(identity: Mapping[str, str]) -> Step:
     return Step(action=Action.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity)
 
 
+def verify_uses(step: Step) -> Uses:
+    """The root certificates of a hardware check."""
+    if "skip" in step.inputs:
+        return Uses()
+    return Uses(files=tuple(step.inputs.values())) if step.inputs else Uses(settings=("hardware_roots",))
+
+
 def sign_step(named: Mapping[str, str], words: str) -> Step:
     """Sign with the CA that `named` selects and `words` describe."""
     return Step(action=Action.SIGN_CSR, says=f"sign the HSM's CSR: {words}", effect=Effect.WAIT, inputs=named)
+
+
+def sign_uses(step: Step) -> Uses:
+    """The files or the token of the CA that signs."""
+    named = step.inputs
+    key = () if "token" in named else ("key",)
+    return Uses(
+        files=tuple(named.get(name, "") for name in (*key, "certificate", "passphrase_file", "signed", "anchor")),
+        tokens=(named.get("token", ""),),
+        settings=("customer_ca",) if named.get("ca") == "context" else (),
+    )
 
 
 def submit_step() -> Step:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from hsmctl.base.settings import Context
+from hsmctl.change.rules.uses import absolute
 from hsmctl.change.surroundings import THIS_MACHINE
 from hsmctl.host.rules.probe import LOCAL
 
@@ -24,11 +25,13 @@ class ContextMeanings:
         entry = next((each for each in self.context.clients if each.name == name), None)
         if entry is None:
             return ""
-        return f"{entry.config_folder} on {self._host(name)}" if entry.config_folder else self._host(name)
+        folder = absolute(entry.config_folder) if name == LOCAL else entry.config_folder
+        return f"{folder} on {self._host(name)}" if folder else self._host(name)
 
     def token(self, name: str) -> str:
         """The token's library, what selects the token, and its host."""
-        entry = next((each for each in self.context.tokens if each.name == name), None)
+        tokens = self.context.tokens
+        entry = ({each.label: each for each in tokens} | {each.name: each for each in tokens}).get(name)
         if entry is None:
             return ""
         # Even the digest of another value could give a PIN away.
@@ -44,9 +47,16 @@ class ContextMeanings:
         return f"{entry.module}{words} on {self._host(entry.host or LOCAL)}"
 
     def setting(self, key: str) -> str:
-        """The files that `customer_ca` or `hardware_roots` names."""
-        files = {"customer_ca": (self.context.customer_ca,), "hardware_roots": self.context.hardware_roots}[key]
-        return " and ".join(str(each) for each in files if each)
+        """The value of a default that `Uses.settings` lists."""
+        context = self.context
+        if key == "first client":
+            return self.client(next((each.name for each in context.clients if each.host or each.name == LOCAL), ""))
+        values = {
+            "customer_ca": (context.customer_ca,),
+            "hardware_roots": context.hardware_roots,
+            "user": (context.user.lower(),),
+        }
+        return " and ".join(str(each) for each in values[key] if each)
 
     def _host(self, name: str) -> str:
         """Host name and port as SSH's configuration gives them, because an alias can be changed there."""

@@ -12,10 +12,12 @@ import click
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Seconds, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
+from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 
@@ -74,7 +76,7 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
 @click.argument("cluster", required=False)
 @click.option("--sign", "key", metavar="KEY", required=True, help="RSA-2048 key that signs: a PEM file or PKCS#11 URI.")
 @click.option(
-    "--out", "copy", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Also write it to this file."
+    "--out", "copy", metavar="FILE", type=OutputPath(MANIFEST_FILE, dir_okay=False), help="Also write it to this file."
 )
 @click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
 @passphrase_file_option

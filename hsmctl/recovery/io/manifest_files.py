@@ -11,15 +11,17 @@ from typing import Any
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.file_errors import explained
 from hsmctl.base.json_encoding import indented
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.output_files import check_outputs, write_output
+from hsmctl.base.private_files import write_private
 from hsmctl.base.text_file import LARGEST_DOCUMENT, decoded, read_limited
 from hsmctl.host.cli_ports import SigningKey
 from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
+from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry
 
 _FORMAT = "hsmctl/manifest@1"
-_HEAD_BYTES = 64
 _HINT = "give a file of hsmctl recovery manifest, with its .sig and .pem beside it"
 
 
@@ -62,25 +64,23 @@ class SignedManifest:
         return key_fingerprint(self.public_key)
 
     def write(self, file: Path) -> None:
-        """Write the three files, the manifest last.
+        """Write the three files for the user, the manifest last.
 
         Raises:
             UsageError: they cannot be written, or would replace other files than those of a manifest.
         """
-        files = {Path(f"{file}.sig"): self.signature, Path(f"{file}.pem"): self.public_key.encode(), file: self.data}
-        try:
-            _check_replaceable(file, _FORMAT)
-            _check_replaceable(Path(f"{file}.pem"), "BEGIN PUBLIC KEY")
-            for path, data in files.items():
-                write_atomically(path, data, 0o600)
-        except OSError as error:
-            raise UsageError(str(file), error.strerror or str(error), "choose a file that you can write") from error
+        check_outputs((file, MANIFEST_FILE))
+        for end, data in self._parts().items():
+            write_output(Path(f"{file}{end}"), MANIFEST_FILE.beside.get(end, MANIFEST_FILE), data)
 
+    def keep(self, file: Path) -> None:
+        """Write the three files in the state folder, the manifest last."""
+        with explained(file, "written"):
+            for end, data in self._parts().items():
+                write_private(Path(f"{file}{end}"), data)
 
-def _check_replaceable(file: Path, mark: str) -> None:
-    """`--sign audit.pem --out audit` must not replace the private key."""
-    if file.exists() and not (file.is_file() and mark.encode() in _read(file)[:_HEAD_BYTES]):
-        raise UsageError(str(file), "it exists and is not part of a manifest", "choose another name for --out")
+    def _parts(self) -> dict[str, bytes]:
+        return {".sig": self.signature, ".pem": self.public_key.encode(), "": self.data}
 
 
 def read_manifest(file: Path, digest: str) -> Manifest:

@@ -1,0 +1,51 @@
+"""Tests that steps on client hosts name what they use, and that their files replace no key."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import world
+
+from hsmctl.access.client_setup_steps import CertificatePaths, client_uses, install_ca_step, set_certificate
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.secret import Secret
+from hsmctl.change.rules.plan import Action
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.io.ca_signing import create_ca
+from hsmctl.host.change_preconditions import AdminAccess, admin_uses
+from hsmctl.host.rules.client_check import ClientState
+from hsmctl.host.rules.key_place import planned_key
+
+
+def test_an_admin_uses_keys_bundle_and_host() -> None:
+    access = AdminAccess(cluster_id=world.CLUSTER, host="web", admin_key="pkcs11:token=vault;object=a", bundle="/b")
+    step = access.step(Action.ENROL_MFA, "enrol", key=planned_key("anna.pem"))
+    assert admin_uses(step, {}) == Uses(files=(f"{Path.cwd()}/anna.pem", "/b"), clients=("web",), tokens=("vault",))
+
+
+def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
+    with pytest.raises(UsageError, match="contains a PIN"):
+        planned_key("pkcs11:token=vault;object=a?pin-value=1234")
+
+
+@pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
+def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
+    for action, runner in world.World().hsmctl(folder=tmp_path).playbook(noun).runners.items():
+        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "")
+        assert runner.uses(step, {}).clients == ("web",), action
+
+
+def test_client_certificates_have_absolute_paths() -> None:
+    typed = CertificatePaths("a.crt", "/a.key")
+    (step,) = set_certificate("local", "cli", typed.on("local"))
+    assert [*filter(None, client_uses(step, {}).files)] == [f"{Path.cwd()}/a.crt", "/a.key"]
+    with pytest.raises(UsageError, match="relative"):
+        typed.on("web")
+
+
+def test_the_ca_does_not_replace_a_key_on_the_host() -> None:
+    both = b"".join(create_ca("both", Secret("a passphrase"), world.NOW, rsa_key=False)).decode()
+    state = ClientState(host="web", components=(), ca_files={"/ca.pem": both}, time=world.NOW)
+    with pytest.raises(Conflict, match="holds a private"):
+        install_ca_step(state, "/ca.pem", "a certificate")
