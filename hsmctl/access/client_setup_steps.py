@@ -35,14 +35,15 @@ class CertificatePaths:
         """The absolute paths, because applications read them in any folder.
 
         Raises:
-            UsageError: a path on another machine is relative.
+            UsageError: a path on another machine is relative, or has a blank.
         """
-        if host == LOCAL:
-            return CertificatePaths(absolute(self.certificate), absolute(self.key))
-        for path in (self.certificate, self.key):
+        paths = [absolute(each) if host == LOCAL else each for each in (self.certificate, self.key)]
+        for path in paths:
+            if path.split() != [path]:
+                raise UsageError(f"{host}: {path}", "hsmctl cannot pass on a path with a blank", "choose another path")
             if not path.startswith("/"):
                 raise UsageError(f"{host}: {path}", "the path is relative", "give the whole path on that host")
-        return self
+        return CertificatePaths(*paths)
 
 
 def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:

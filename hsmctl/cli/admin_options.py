@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.change.rules.uses import absolute
 from hsmctl.base.output_files import check_outputs
+from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import passphrase_file_option
 from hsmctl.host.bundle_file import BUNDLE
@@ -83,6 +83,4 @@ _FACTOR = (
     click.option("--admin-key", metavar="FILE", default="", help="Private key of the admin's second factor."),
     passphrase_file_option,
 )
-_BUNDLE = (
-    click.option("--bundle", metavar="FILE", default="", help="File for requesting a quorum approval."),
-)
+_BUNDLE = (click.option("--bundle", metavar="FILE", default="", help="File for requesting a quorum approval."),)
