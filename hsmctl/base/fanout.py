@@ -7,7 +7,6 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
-from hsmctl.base.call_stack import with_stack_room
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.ports import Clock
@@ -94,7 +93,6 @@ def late(target: object) -> Failed:
     return Failed(Unreachable(str(target), "no answer before the deadline", "allow more time with --timeout"))
 
 
-@with_stack_room
 def _outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:
     """The outcome of the work; a bug is returned too, because an exception would be lost in the thread."""
     try:

@@ -11,7 +11,6 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.base.call_stack import with_stack_room
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -151,7 +150,6 @@ root = Root(
 root = click.version_option(__version__, message="hsmctl %(version)s")(root)
 
 
-@with_stack_room
 def run(
     arguments: Sequence[str],
     connect: Connect | None = None,

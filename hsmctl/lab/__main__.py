@@ -15,7 +15,6 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from hsmctl.base.call_stack import with_stack_room
 from hsmctl.base.errors import HsmctlError
 from hsmctl.lab import commands as command
 from hsmctl.lab.configuration import Options
@@ -25,7 +24,6 @@ from hsmctl.lab.folder import LabFolder
 _COMMANDS = ("start", "serve", "status", "activate", "seed", "equip", "stop", "reset", "logs", "fault", "clone-for")
 
 
-@with_stack_room
 def main(words: list[str]) -> int:
     """Run one command; returns its exit code."""
     os.umask(0o077)

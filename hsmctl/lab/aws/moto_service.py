@@ -14,7 +14,6 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 from wsgiref.util import setup_testing_defaults
 
-from hsmctl.base.call_stack import with_stack_room
 from hsmctl.lab.aws.cloudhsm_request import SubnetPlace
 from hsmctl.lab.aws.moto_journal import JournalEntry, MotoJournal, changes
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call, not_implemented
@@ -47,7 +46,6 @@ class MotoService:
         self._prepared = False
         self._used: set[str] = set()
 
-    @with_stack_room
     def warm_up(self) -> None:
         """Open moto and prepare its services, so that the first request does not have to wait."""
         with self._lock:
@@ -87,7 +85,6 @@ class MotoService:
             found = [subnet for zone in zones for subnet in zone.values() if subnet.id in names]
             return {subnet.id: SubnetPlace(subnet.vpc_id, subnet.availability_zone) for subnet in found}
 
-    @with_stack_room
     def answer(self, call: Call) -> Answer:
         """Answer a request.
 
