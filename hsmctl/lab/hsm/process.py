@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 import signal
 import subprocess
 import sys
@@ -15,7 +14,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
-from hsmctl.agent.allocator import with_malloc_cache
 from hsmctl.base.errors import Unreachable
 
 Event = Mapping[str, Any]
@@ -38,7 +36,6 @@ class NodeProcess:
             [sys.executable, "-P", "-m", "hsmctl.lab.hsm", str(folder)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env=with_malloc_cache(os.environ),
         )
         self._commands, self._answers = _pipes(self._process)
         threading.Thread(target=self._read_output, daemon=True).start()

@@ -21,7 +21,6 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Protocol
 
-from hsmctl.agent.allocator import with_malloc_cache
 from hsmctl.agent.nested_tls import connect
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import read_certificates
@@ -96,7 +95,7 @@ def open_module(
     address: ModuleAddress, locks: Path, deadline: float, command: tuple[str, ...] = AGENT, grace: float = 2.0
 ) -> Channel:
     """Open a channel to a new child process that holds the module."""
-    environment = with_malloc_cache({**os.environ, **address.environment})
+    environment = {**os.environ, **address.environment}
     lock = private_folder(locks) / f"{_digest(address.path, environment)}.lock"
     return _Child((*command, address.path, str(lock)), environment, deadline, grace)
 
