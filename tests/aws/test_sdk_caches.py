@@ -1,15 +1,13 @@
-"""Sessions with the shared caches have the models that botocore's own have."""
+"""Sessions with the shared caches load each model once, from where botocore looks."""
 
-import pytest
 from botocore.session import Session
 
 from hsmctl.aws.sdk_caches import with_shared_caches
 
 
-@pytest.mark.parametrize("kind", ["service-2", "endpoint-rule-set-1", "paginators-1"])
-def test_a_model_is_the_same(kind):
-    ours, theirs = (each.get_component("data_loader") for each in (with_shared_caches(Session()), Session()))
-    assert ours.load_service_model("cloudhsmv2", kind) == theirs.load_service_model("cloudhsmv2", kind)
+def test_sessions_share_one_loader():
+    first, second = (with_shared_caches(Session()).get_component("data_loader") for _ in range(2))
+    assert first is second
 
 
 def test_aws_data_path_is_searched(tmp_path, monkeypatch):
