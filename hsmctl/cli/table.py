@@ -5,7 +5,6 @@ This module does not depend on the kind of rows, on colours or on output streams
 
 from __future__ import annotations
 
-import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
@@ -57,12 +56,12 @@ def details(pairs: Sequence[tuple[str, str]]) -> list[str]:
 
 
 def display_width(text: str) -> int:
-    """The number of terminal columns of the text: wide East Asian characters take two, combining ones none."""
+    """The number of terminal columns of the text: East Asian characters and emoji take two, combining ones none."""
     if text.isascii():
         return len(text)
-    return sum(
-        0 if unicodedata.combining(char) else 2 if unicodedata.east_asian_width(char) in "WF" else 1 for char in text
-    )
+    from wcwidth import width
+
+    return width(text, control_codes="ignore")
 
 
 def wrapped(first: str, words: Iterable[str], width: int | None, indent: int) -> Iterator[str]:

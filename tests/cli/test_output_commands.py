@@ -65,6 +65,10 @@ def test_display_width_counts_terminal_columns(text: str, width: int) -> None:
     assert display_width(text) == width
 
 
+def test_an_emoji_of_several_characters_takes_two_columns() -> None:
+    assert display_width("\U0001f469\u200d\U0001f4bb") == display_width("\u2764\ufe0f") == 2
+
+
 def test_details_leave_out_what_is_empty() -> None:
     assert details([("a", "1"), ("longer", "2"), ("gone", "")]) == ["a       1", "longer  2"]
 
