@@ -73,7 +73,7 @@ def check_machine() -> None:
     from hsmctl.lab.hsm.softhsm import module_path
 
     module_path()
-    for package in ("werkzeug", "moto", "flask"):
+    for package in ("werkzeug", "moto", "flask", "cbor2"):
         if find_spec(package) is None:
             why = "hsmctl is installed without the extra lab"
             raise Conflict(f"Python package {package} not found", why, install_command("lab"))

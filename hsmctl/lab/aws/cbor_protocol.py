@@ -11,9 +11,11 @@ import re
 from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from datetime import datetime
+from io import BytesIO
 
-from hsmctl.lab.aws import cbor
+import cbor2
+
 from hsmctl.lab.aws.json_model import JsonModel
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 
@@ -49,8 +51,8 @@ class CborProtocol:
         if path is None:
             raise AwsError("UnknownOperationException", f"No operation has the path {call.path}", 404)
         try:
-            body = json.dumps(cbor.loads(call.body) if call.body else {}, default=_base64).encode()
-        except ValueError as error:
+            body = _json(call.body) if call.body else b"{}"
+        except (cbor2.CBORDecodeError, TypeError, ValueError) as error:
             raise AwsError("SerializationException", "The request is not CBOR") from error
         kept = {name: value for name, value in call.headers.items() if name not in (*_PROTOCOL, "accept")}
         headers = {**kept, "content-type": "application/x-amz-json-1.1", "x-amz-target": ".".join(path.groups())}
@@ -64,7 +66,8 @@ class CborProtocol:
         elif call and call.service in _MODELS:
             result = self._model(call.service).typed(call.operation, result)
         headers = {**answer.headers, **_PROTOCOL}
-        return replace(answer, body=cbor.dumps(result), content_type="application/cbor", headers=headers)
+        body = cbor2.dumps(result, datetime_as_timestamp=True)
+        return replace(answer, body=body, content_type="application/cbor", headers=headers)
 
     def _model(self, service: str) -> JsonModel:
         if service not in self._models:
@@ -72,8 +75,21 @@ class CborProtocol:
         return self._models[service]
 
 
-def _base64(value: Any) -> str:  # noqa: ANN401 - any value
-    """Bytes as JSON has them."""
+def _json(body: bytes) -> bytes:
+    """The one CBOR value of a body as JSON."""
+    stream = BytesIO(body)
+    value = cbor2.load(stream)
+    if stream.read(1):
+        raise ValueError("more than one value")
+    return json.dumps(value, default=_json_value).encode()
+
+
+def _json_value(value: object) -> str | float | None:
+    """A value that only CBOR has, as JSON 1.1 writes it."""
     if isinstance(value, bytes):
         return b64encode(value).decode()
-    raise ValueError("not a value of a request")
+    if isinstance(value, datetime):
+        return value.timestamp()
+    if value is cbor2.undefined:
+        return None
+    raise TypeError("not a value of a request")

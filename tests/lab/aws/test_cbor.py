@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 
@@ -11,16 +10,8 @@ from botocore import UNSIGNED
 from botocore.awsrequest import AWSRequest
 from botocore.exceptions import ClientError
 from emulated_aws import ANYBODY, REGION, BotoClient, EmulatedAws, add_hsm, backups, claim, cluster, refusal
-from hypothesis import given
-from hypothesis import strategies as st
 
-from hsmctl.lab.aws.cbor import dumps, loads
-
-VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers(-(2**64), 2**64 - 1) | st.floats(allow_nan=False) | st.text() | st.binary(),
-    lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
-    max_leaves=30,
-)
+from hsmctl.lab.aws.cbor_protocol import _json
 
 
 @pytest.fixture(scope="module")
@@ -36,33 +27,17 @@ def hsms(aws: EmulatedAws) -> BotoClient:
     return client
 
 
-@given(VALUES)
-def test_every_value_comes_back(value: object) -> None:
-    assert loads(dumps(value)) == value
-
-
 @pytest.mark.parametrize(
-    ("encoded", "value"),
+    ("encoded", "text"),
     [  # RFC 8949, appendix A
-        ("f93c00", 1.0),
-        ("fa47c35000", 100000.0),
-        ("f97c00", math.inf),
-        ("c11a514b67b0", 1363896240),
-        ("5f42010243030405ff", b"\1\2\3\4\5"),
-        ("7f657374726561646d696e67ff", "streaming"),
-        ("9f018202039f0405ffff", [1, [2, 3], [4, 5]]),
-        ("bf6346756ef563416d7421ff", {"Fun": True, "Amt": -2}),
-        ("3bffffffffffffffff", -(2**64)),
+        ("c11a514b67b0", b"1363896240.0"),
+        ("5f42010243030405ff", b'"AQIDBAU="'),
+        ("bf6346756ef563416d7421ff", b'{"Fun": true, "Amt": -2}'),
+        ("f7", b"null"),
     ],
 )
-def test_values_without_a_length_and_short_numbers_are_read(encoded: str, value: object) -> None:
-    assert loads(bytes.fromhex(encoded)) == value
-
-
-@pytest.mark.parametrize("broken", ["", "19", "62c328", "61", "9f01", "ff", "1f", "0000", "a1800001", "fc", "5f01ff"])
-def test_other_bytes_are_refused(broken: str) -> None:
-    with pytest.raises(ValueError):  # noqa: PT011 - every kind of it
-        loads(bytes.fromhex(broken))
+def test_times_bytes_and_values_without_a_length_become_json(encoded: str, text: bytes) -> None:
+    assert _json(bytes.fromhex(encoded)) == text
 
 
 def test_a_cluster_in_a_vpc_made_through_ec2_lives_from_creation_to_deletion(
@@ -127,7 +102,8 @@ def test_requests_without_a_known_key_an_operation_or_cbor_are_refused(aws: Emul
         found: str = refused.value.response["Error"]["Code"]
         return found
 
-    assert code("data", b"{}") == "SerializationException"
+    for broken in (b"{}", b"\xa0\xa0", b"\xa1\x80\x00"):  # cut off, two values, a list as a key
+        assert code("data", broken) == "SerializationException"
     assert code("url", f"{aws.url}/service/BaldrApiService/operation/CreateBackup") == "UnknownOperationException"
     assert code("url", f"{aws.url}/elsewhere") == "UnknownOperationException"
     stranger = aws.client(key_id="AKIAIOSFODNN7EXAMPLE", cbor=True)
