@@ -27,9 +27,6 @@ def main() -> None:
         return
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, interrupt)
-    # Answers are trees of many small values without cycles; with the default thresholds, a tenth of the time of a
-    # large answer goes into searching for cycles.
-    gc.set_threshold(100_000, 20, 20)
     # A shell can start a program with these streams closed; the output is then dropped.
     sys.stdout = sys.stdout or Path(os.devnull).open("w")  # noqa: SIM115 (open until the process ends)
     sys.stderr = sys.stderr or Path(os.devnull).open("w")  # noqa: SIM115
@@ -40,7 +37,7 @@ def main() -> None:
         from hsmctl.cli.root import run
 
         code = run(sys.argv[1:], lived=_lived)
-        gc.freeze()  # skips the last garbage collection at exit
+        gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
         sys.exit(code)
     except KeyboardInterrupt:
         # Ctrl-C came while modules were being imported.

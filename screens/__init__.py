@@ -32,11 +32,9 @@ def run(
         HsmctlError: no context can be opened.
         BaseException: a bug ended the UI; the terminal is already restored.
     """
-    import gc
     import os
     import sys
 
-    gc.disable()  # until the first frame, when `GcTuning` takes over
     # A key's repaint then waits 8 ms at most instead of 17. Textual reads this when it is imported.
     os.environ.setdefault("TEXTUAL_FPS", "120")
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from signal import SIGHUP
 from typing import TYPE_CHECKING, ClassVar, cast
 
-from hsmctl.screens.gc_tuning import GcTuning
 from hsmctl.screens.places.fleet import FleetScreen
 from hsmctl.screens.places.overall_place import OverallScreen
 from hsmctl.screens.places.place import Location, PlaceScreen
@@ -26,7 +27,6 @@ from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.theme import DARK, PLACE_CSS, THEMES, WINDOW_CSS, row_cursor
 from textual import on
 from textual.command import Provider
-from textual.events import Event, Key
 from textual.filter import LineFilter
 from textual.screen import Screen
 from textual.worker import WorkerFailed
@@ -38,6 +38,10 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Cluster
 
+_THREAD_TURN = 0.001
+"""Seconds a thread may run before a key gets its turn; Python's default of 5 ms is noticeable."""
+_NEW_OBJECTS = 20_000
+"""New objects between garbage collections. With the default, full ones hold up keys for 0.2 s in a large session."""
 _FRAME_WRITTEN = 0.005
 """Seconds for Textual's thread to write the first frame; it would wait while this one works."""
 
@@ -82,7 +86,6 @@ class HsmctlApp(SessionApp):
         self._fallback = AsciiFilter(enabled=ascii_only)
         self._heeds = heeds
         self._last: Location | None = None
-        self.gc_tuning = GcTuning()
 
     @property
     def place(self) -> PlaceScreen:
@@ -150,7 +153,8 @@ class HsmctlApp(SessionApp):
         self.stylesheet.update(fleet)
         await fleet.add_panes()
         if self._heeds:
-            self.gc_tuning.start(self)
+            sys.setswitchinterval(_THREAD_TURN)
+            gc.set_threshold(_NEW_OBJECTS)
             self.set_timer(1.0, self._load_screens)
         self.look()
         self.start_timer()
@@ -158,12 +162,6 @@ class HsmctlApp(SessionApp):
     def _load_screens(self) -> None:
         """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
         start(commands_by_screen)
-
-    async def on_event(self, event: Event) -> None:
-        """Note when a key is pressed."""
-        if isinstance(event, Key):
-            self.gc_tuning.pressed()
-        await super().on_event(event)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Tell Textual whether an app command may run on the current screen; Textual's own actions always may."""

@@ -7,7 +7,6 @@ LOCK is held while the module is SoftHSM, which destroys tokens if two processes
 
 from __future__ import annotations
 
-import gc
 import os
 import resource
 import signal
@@ -50,8 +49,4 @@ def _leave(_signal: int, _frame: FrameType | None) -> None:
 
 
 if __name__ == "__main__":
-    gc.set_threshold(100_000, 20, 20)  # listings have no cycles
-    try:
-        main(*sys.argv[1:])
-    finally:
-        gc.freeze()  # skips the last garbage collection, for which the parent would wait
+    main(*sys.argv[1:])

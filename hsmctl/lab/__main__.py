@@ -6,7 +6,6 @@ Prints one JSON object: the answer, or `{"error": {"what", "why", "hint", "exit_
 from __future__ import annotations
 
 import argparse
-import gc
 import json
 import os
 import resource
@@ -131,7 +130,6 @@ def _serve(lab: LabFolder, options: Options) -> None:
 
     from hsmctl.lab.supervisor import run
 
-    gc.set_threshold(20_000, 20, 20)  # moto's modules and tables are millions of objects that stay
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process holds passwords
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", level=logging.INFO)
     run(lab, options, _announce)
@@ -155,5 +153,4 @@ def _answer(answer: Mapping[str, object]) -> None:
 
 
 if __name__ == "__main__":
-    gc.freeze()  # the imported modules are no garbage, now or at exit
     sys.exit(main(sys.argv[1:]))

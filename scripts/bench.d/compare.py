@@ -73,7 +73,6 @@ def counted(count: int, order: str) -> None:
 
 
 def prepared(count: int, *, missing: int = 0, shared: bool = True, shuffled: bool = False) -> list[Reading]:
-    gc.set_threshold(100_000, 20, 20)  # as in hsmctl
     common = keys(count) if shared else None
     readings = [reading(number, common or keys(count), missing, shuffled=shuffled) for number in range(REPLICAS)]
     gc.collect()  # or the comparison would pay for searching the objects of this preparation

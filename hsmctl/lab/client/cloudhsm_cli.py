@@ -5,7 +5,6 @@ Runs one command, or a session with `interactive`, which continues after a faile
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
 import resource
@@ -212,5 +211,4 @@ def main(words: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    gc.freeze()  # the imported modules are no garbage, now or at exit
     sys.exit(main(sys.argv[1:]))
