@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
 
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.own_files import own_file
 from hsmctl.base.private_files import atomic_writer, private_folder
@@ -84,6 +84,7 @@ def check_outputs(*outputs: tuple[Path, FileKind], inputs: Iterable[Path] = ()) 
 
     Raises:
         HsmctlError: the `refusal` or the `failure` of the kind.
+        UsageError: a folder or a device stands in place of an earlier output.
     """
     read, earlier = (*_RUNNING.get()[0], *inputs), list[Path]()
     for main, kind in outputs:
@@ -150,7 +151,7 @@ def _objection(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str,
     if not path.exists():
         return None
     if not path.is_file():
-        return "not a regular file", _OTHER_NAME
+        raise UsageError(str(path), "not a regular file", _OTHER_NAME)
     if not kind.updated and any(_same(path, each) for each in inputs):
         return "it is an input of this command", _OTHER_NAME
     with path.open("rb") as stream:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs12,
 )
 
-from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.output_files import (
     NEW_FILE,
     PUBLIC_KEY,
@@ -120,6 +120,13 @@ def test_a_stream_is_written_and_not_replaced() -> None:
     os.close(writer)
     with os.fdopen(reader) as stream:
         assert stream.read() == "report"
+
+
+def test_a_descriptor_for_reading_is_not_written(tmp_path: Path) -> None:
+    (tmp_path / "pin").write_text("mine")
+    with (tmp_path / "pin").open() as stream, pytest.raises(Unreachable):
+        write_output(Path(f"/dev/fd/{stream.fileno()}"), REPORT, b"report")
+    assert (tmp_path / "pin").read_text() == "mine"
 
 
 def test_a_missing_folder_is_refused_or_created(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_format import counted
@@ -26,7 +26,7 @@ from hsmctl.net.collect import Collection
 from hsmctl.net.commands import options as ask
 from hsmctl.net.exposure import collect_exposure
 
-_SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=True, refusal=UsageError)
+_SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
