@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Backup
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.change.surroundings import Surroundings
     from hsmctl.host.change_preconditions import ChangePreconditions
     from hsmctl.host.cli_ports import SigningKeys
     from hsmctl.host.ports import Clients
@@ -283,7 +282,7 @@ class Hsmctl(ClusterServices):
         }
         if noun not in known:
             raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
-        return replace(known[noun](), surroundings=self._surroundings())
+        return replace(known[noun](), surroundings=self.ports.surroundings)
 
     def _sync_playbook(self) -> Playbook:
         from hsmctl.host.change_preconditions import crypto_user_uses
@@ -291,15 +290,6 @@ class Hsmctl(ClusterServices):
         playbook = self.key_repair.playbook
         runners = {action: replace(each, uses=crypto_user_uses) for action, each in playbook.runners.items()}
         return replace(playbook, runners=runners)
-
-    def _surroundings(self) -> Surroundings:
-        from hsmctl.change.surroundings import Surroundings
-        from hsmctl.host.io.context_meanings import ContextMeanings
-
-        names = ContextMeanings(self.context)
-        return Surroundings(
-            machine=lambda: self.ports.machine, client=names.client, token=names.token, setting=names.setting
-        )
 
 
 def _is_stored(password: Source | None) -> bool:

@@ -15,6 +15,7 @@ from hsmctl.base.settings import ContextKind
 
 if TYPE_CHECKING:
     from hsmctl.change.ports import Holds, Journal, Locks
+    from hsmctl.change.surroundings import Surroundings
     from hsmctl.cluster.initialization_ports import Authority, HardwareIdentity, InitializationStore
     from hsmctl.cluster.ports import CertificateChecker, CustomerCa
     from hsmctl.host.cli_ports import Consoles
@@ -50,12 +51,18 @@ class Ports(AwsPorts):
 
         return SharedState(self._context, local, self.bucket(url), lambda: self.aws)
 
-    @property
-    def machine(self) -> str:
-        """This machine's name in the shared state; empty without one."""
+    @cached_property
+    def surroundings(self) -> Surroundings:
+        """What the names in plans mean on this machine and in this context."""
+        from hsmctl.change.surroundings import Surroundings
+        from hsmctl.host.io.context_meanings import ContextMeanings
         from hsmctl.team.local_state import LocalState
 
-        return "" if isinstance(self.stored, LocalState) else self.stored.machine
+        def machine() -> str:
+            return "" if isinstance(self.stored, LocalState) else self.stored.machine
+
+        names = ContextMeanings(self._context)
+        return Surroundings(machine=machine, client=names.client, token=names.token, setting=names.setting)
 
     @cached_property
     def journal(self) -> Journal:

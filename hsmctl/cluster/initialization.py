@@ -11,11 +11,10 @@ from hsmctl.aws.ports import ControlPlane
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.ports import Clock
-from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
 from hsmctl.change.plan_builder import PlanBuilder
 from hsmctl.change.ports import Journal
-from hsmctl.change.rules.operation import Found, OperationFailed
+from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.initialization_ports import Authorities, HardwareIdentity, InitializationStore
@@ -26,7 +25,9 @@ from hsmctl.cluster.rules.initialization import (
     Initialization,
     InitializationStatus,
     check_may_submit,
+    check_same_ca,
     check_unchanged,
+    expiry_warnings,
     initialization_status,
 )
 from hsmctl.cluster.rules.initialization_steps import (
@@ -46,9 +47,6 @@ _SHOWN = {"hsm": "hsm.pem", "aws_hardware": "aws-hardware.pem", "manufacturer_ha
 """Files for the certificates that AWS shows only until the cluster is initialized."""
 
 _LIMIT = timedelta(hours=1)
-
-SHORT_ANCHOR = timedelta(days=5 * 365)
-"""A trust anchor that ends earlier gets a warning; AWS's guide makes one for 3652 days (initialize-cluster)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -230,12 +228,7 @@ class InitializationService:
         cluster = self.cluster(found["cluster_id"])
         self._check_may_submit(cluster)
         name = cluster.cluster_id
-        ceremony = self.ceremonies.load(name)
-        if {**step.inputs, **found}.get("anchor_sha256", ceremony.anchor_sha256) != ceremony.anchor_sha256:
-            why = f"since this operation started, {ceremony.signed_by} has signed its CSR"
-            raise OperationFailed(
-                f"{name} would get another CA", why, f"to accept it: hsmctl cluster init submit {name}"
-            )
+        check_same_ca(self.ceremonies.load(name), {**step.inputs, **found}.get("anchor_sha256"))
         signed, anchor = (self._document(name, file) for file in (SIGNED, ANCHOR))
         yield "calling InitializeCluster"
         self._note(name, "InitializeCluster called", {})
@@ -269,14 +262,11 @@ class InitializationService:
         self.certificate_checker.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
 
     def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
-        """Warn of a trust anchor that ends within years: it stays with the cluster for its whole life."""
-        if anchor is None:
-            return ()
-        end = self.certificate_checker.describe(anchor).expires
-        if end - self.clock.now() > SHORT_ANCHOR:
-            return ()
-        days = (end - self.clock.now()).days
-        return (f"the trust anchor expires on {end:%Y-%m-%d}, in {counted(days, 'day')}, and can never be replaced",)
+        return (
+            ()
+            if anchor is None
+            else expiry_warnings(self.certificate_checker.describe(anchor).expires, self.clock.now())
+        )
 
     def _document(self, cluster_id: str, name: str) -> str:
         text = self.ceremonies.document(cluster_id, name)

@@ -99,6 +99,7 @@ def _identity_options(function: Callable[..., int]) -> Callable[..., int]:
     "run",
     "hsmctl cluster init --aws-root aws.pem --manufacturer-root marvell.pem --ca-key ca.key --ca-cert ca.crt",
     "hsmctl cluster init --ca-token vault --ca-key customer-ca --ca-cert ca.crt --dry-run",
+    "hsmctl cluster init run --ca-key-out /media/ca/ca.key",
     "hsmctl --lab cluster init run cluster-a2b3c4d5e6f --dry-run",
 )
 @click.argument("cluster", required=False)

@@ -8,11 +8,16 @@ because CloudHSM makes a new CSR when it replaces the first HSM: the old signatu
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict
+from hsmctl.base.text_format import counted
+from hsmctl.change.rules.operation import OperationFailed
+
+SHORT_ANCHOR = timedelta(days=5 * 365)
+"""A trust anchor that ends earlier gets a warning; AWS's guide makes one for 3652 days (initialize-cluster)."""
 
 _CLAIMED = (ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 
@@ -140,3 +145,22 @@ def check_may_submit(cluster: Cluster, ceremony: Initialization, csr_sha256: str
     check_unchanged(name, ceremony.signed_csr_sha256, csr_sha256, "signed")
     if ceremony.verified_sha256 != csr_sha256:
         raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
+
+
+def check_same_ca(ceremony: Initialization, planned_sha256: str | None) -> None:
+    """Refuse to submit another trust anchor than the one of an operation, if that is known.
+
+    Raises:
+        OperationFailed: another CA has signed the CSR since.
+    """
+    if planned_sha256 not in (None, ceremony.anchor_sha256):
+        name, why = ceremony.cluster_id, f"since this operation was planned, {ceremony.signed_by} has signed its CSR"
+        raise OperationFailed(f"{name} would get another CA", why, f"to accept it: hsmctl cluster init submit {name}")
+
+
+def expiry_warnings(end: datetime, now: datetime) -> tuple[str, ...]:
+    """Warn of a trust anchor that ends within years: it stays with the cluster for its whole life."""
+    if end - now > SHORT_ANCHOR:
+        return ()
+    days = counted((end - now).days, "day")
+    return (f"the trust anchor expires on {end:%Y-%m-%d}, in {days}, and can never be replaced",)

@@ -1,0 +1,60 @@
+"""What must be true before a plan or one of its steps starts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from hsmctl.base.errors import Conflict
+from hsmctl.base.evidence import Grade
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Precondition:
+    """A requirement of a plan, whether it is met, and how that is known."""
+
+    what: str
+    """The requirement, as a sentence that should be true."""
+    holds: bool
+    unknown: bool = False
+    """Whether the check itself failed, so that the result is unknown."""
+    grade: Grade = Grade.REPORTED
+    why: str = ""
+    """What the check found."""
+    way_out: str = ""
+    """How to fix it if it does not hold."""
+    key: str = ""
+    """Name of the reader that checks it again before each step; without one it is checked only when planning."""
+    inputs: Mapping[str, str] = field(default_factory=dict)
+    """Values that the reader needs."""
+    waiver: str = ""
+    """The option that waives it, such as --allow-outage; empty if it cannot be waived."""
+    waived: str = ""
+    """The operator's reason for waiving it."""
+    problem: str = ""
+    """What is wrong if it does not hold, as a sentence for the error."""
+
+    @property
+    def met(self) -> bool:
+        """Whether it holds or was waived."""
+        return self.holds or bool(self.waived)
+
+    @property
+    def refusal(self) -> str:
+        """What the error says if it is not met."""
+        if self.unknown:
+            return f"cannot check that {self.what}"
+        return self.problem or f"requirement not met: {self.what}"
+
+    def check(self) -> None:
+        """Refuse to go on if it is not met.
+
+        Raises:
+            Conflict: it is not met; the error says why and how to fix it.
+        """
+        if not self.met:
+            raise Conflict(self.refusal, self.why.removeprefix("unknown: "), self.way_out)
+
+    def waived_by(self, reason: str) -> Precondition:
+        """The precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""
+        return self if self.holds or not self.waiver else replace(self, waived=reason)
