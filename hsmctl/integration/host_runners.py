@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.operation import OperationFailed
@@ -13,14 +13,28 @@ from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.key_runners import store_certificates
 from hsmctl.integration.ports import ServiceHost
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
-from hsmctl.integration.rules.file_parts import file_changes
+from hsmctl.integration.rules.file_parts import edits_since, file_changes
 from hsmctl.integration.rules.files import own_folders, parts_of
-from hsmctl.integration.rules.finding import IntegrationFinding, bad
+from hsmctl.integration.rules.finding import IntegrationFinding, bad, required
+from hsmctl.integration.rules.foreign_files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts
 from hsmctl.integration.rules.host_commands import HostCommand, key_store_commands, service_commands
-from hsmctl.integration.rules.integration import BY_REFERENCE, HsmLibrary, Integration, Product
+from hsmctl.integration.rules.integration import (
+    BY_REFERENCE,
+    RECORD,
+    SERVERS,
+    HsmLibrary,
+    Integration,
+    Product,
+    parse_record,
+    record_of,
+)
 from hsmctl.integration.rules.key_checks import handshake_finding
+from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
+from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationChange
-from hsmctl.integration.service_keys import SECONDS, ServiceKeys, open_keys
+from hsmctl.integration.server_configuration import other_sites
+from hsmctl.integration.service_keys import ServiceKeys, planned_keys
+from hsmctl.integration.token_environment import stored_values, token_values
 from hsmctl.lab_client.ports import CloneUser
 
 _START_SECONDS = 20.0
@@ -49,13 +63,18 @@ class ServiceHostStep:
         """Run the step.
 
         Raises:
+            Conflict: this is not the host of the plan.
             OperationFailed: the host refused, and the earlier state was put back.
         """
+        self._check_host()
         try:
             HOST_STEPS[self.step.action](self)
         except Conflict as error:
             if self.step.action in (Action.SAVE_FILES, Action.DISCARD_SAVED):
                 raise
+            if not self._may_have_written():
+                self._discard(self.change.before)
+                raise OperationFailed(error.what, error.why, error.hint) from error
             raise OperationFailed(error.what, error.why, self._take_back()) from error
 
     def save(self) -> None:
@@ -71,11 +90,16 @@ class ServiceHostStep:
     def write(self) -> None:
         """Write the files. Those of others are read again first, so that changes since the plan stay."""
         change, after, files = self.change, self.change.after, self.host.files
-        parts = parts_of(None)
+        one, parts, installed = change.integration, parts_of(None), self._installed()
         if after:
-            hsm = self._keys()
-            parts = parts_of(after, hsm.pin, hsm.references(after.keys) if after.library in BY_REFERENCE else None)
-        files.write(file_changes(change.integration.name, parts_of(change.before), parts, files.read(change.paths)))
+            hsm, values = self._keys(), token_values(self.services, self.host, after)
+            check_text(after, values)
+            references = hsm.references(after.keys) if after.library in BY_REFERENCE else None
+            parts = parts_of(after, hsm.pin, values, references)
+        present = files.read(change.paths)
+        required(NO_FILE_REPLACED, [foreign_finding(one, foreign_files(one, parts, installed, present))]).check()
+        self._check_sites(installed)
+        files.write(file_changes(one.name, own_parts(change.before, present), parts, present))
         self._run(key_store_commands(after) if after else ())
 
     def test(self) -> None:
@@ -84,6 +108,7 @@ class ServiceHostStep:
 
     def restart(self) -> None:
         """Restart, reload or stop the service."""
+        self._check_sites(self.change.after)
         self._run(service_commands(self.change.integration, self.step.inputs["verb"]))
 
     def check(self) -> None:
@@ -102,6 +127,42 @@ class ServiceHostStep:
             REMOVED if self.change.removes else APPLIED, journal_fields(self.change.integration)
         )
 
+    def _check_host(self) -> None:
+        """A resumed operation can meet another machine of the same name, or the work of another operator."""
+        change, one = self.change, self.change.integration
+        moved = change.machine not in ("", self.host.identity())
+        began = self.step.action not in (Action.SAVE_FILES, Action.DISCARD_SAVED)
+        if moved or (began and not change.machine and not self.host.files.read([change.saved])):
+            what = f"{one.host} is not the machine for which the operation was planned"
+            why = "its host name or machine id differs" if moved else f"it has no {change.saved}"
+            raise Conflict(what, why, "resume it with the context that started it, or abandon it")
+        if self._installed() not in (change.before, change.after):
+            hint = "abandon the operation, and run the command again"
+            raise Conflict(f"{one} has changed", "its record is not the one that the plan was made for", hint)
+
+    def _installed(self) -> Integration | None:
+        """The record on the host; it is the plan's own if the two are written alike."""
+        one, path = self.change.integration, self.change.integration.path(RECORD)
+        file = self.host.files.read([path]).get(path)
+        found = file and replace(parse_record(file.content, f"{path} on {one.host}"), host=one.host)
+        planned = (each for each in (self.change.before, self.change.after) if each and found)
+        return next((each for each in planned if found and record_of(each) == record_of(found)), found)
+
+    def _may_have_written(self) -> bool:
+        """The record is written first, so no file has changed while the host has the earlier one."""
+        change = self.change
+        early = self.step.action in (Action.COPY_LAB_KEYS, Action.WRITE_FILES) and not change.removes
+        repairs = change.before and record_of(change.before) == record_of(change.integration)
+        return not early or self._installed() != change.before or bool(repairs and not self._foreign())
+
+    def _foreign(self) -> list[str]:
+        one = self.change.integration
+        return foreign_files(one, parts_of(one), self.change.before, self.host.files.read(self.change.paths))
+
+    def _check_sites(self, installed: Integration | None) -> None:
+        if (after := self.change.after) and after.product in SERVERS:
+            required(NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
+
     def _take_back(self) -> str:
         """Put back the files and the state of the service; returns what the operator must know."""
         change, one = self.change, self.change.integration
@@ -119,10 +180,15 @@ class ServiceHostStep:
     def _restore_files(self) -> None:
         """A new PIN of the same user stays: with the earlier one the service would lock that user."""
         before, one, files = self.change.before, self.change.integration, self.host.files
-        pin = files.read([one.path("pin")]).get(one.path("pin"))
+        present = files.read(self.change.paths)
+        pin = present.get(one.path("pin"))
         files.restore(self.change.paths, self.change.saved)
+        if edits := edits_since(one.name, parts_of(one), parts_of(before), present, files.read(self.change.paths)):
+            files.write(edits)
         if pin and before and len({(each.cluster_id or each.token, each.crypto_user) for each in (before, one)}) == 1:
-            with_pin = [part for part in parts_of(before, pin.content) if part not in parts_of(before)]
+            values = {**before.variables, **stored_values(self.host, before)}
+            without = parts_of(before, values=values)
+            with_pin = [part for part in parts_of(before, pin.content, values) if part not in without]
             files.write(file_changes(one.name, (), with_pin, files.read(self.change.paths)))
 
     def _restore_token(self) -> None:
@@ -138,9 +204,8 @@ class ServiceHostStep:
         self.host.files.discard([self.change.saved, *lab], own_folders(one))
 
     def _keys(self) -> ServiceKeys:
-        """The keys, after a login: a resumed operation reads the password anew, and no wrong one may reach the host."""
-        hsm = open_keys(self.services, self.change.integration, self.change.password_file)
-        return hsm.door.look(hsm.replicas, SECONDS, lambda _, __: hsm)
+        """The keys, after a login, so that no wrong password reaches the host."""
+        return planned_keys(self.services, self.change)
 
     def _run(self, commands: Iterable[HostCommand]) -> None:
         for command in commands:

@@ -18,11 +18,14 @@ from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
 from hsmctl.integration.rules.files import parts_of, paths_of
 from hsmctl.integration.rules.finding import IntegrationFinding, IntegrationLevel, bad, ok, unknown, unread, warn, worst
+from hsmctl.integration.rules.foreign_files import foreign_files, foreign_finding
 from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import configuration_tests
-from hsmctl.integration.rules.integration import CERTIFIED, SERVERS, Integration, Product, ServiceKey
+from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Integration, Product, ServiceKey
+from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys
 from hsmctl.integration.surroundings import Surroundings
+from hsmctl.integration.token_environment import configured_values, stored_values
 from hsmctl.token.ports import Login
 from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
@@ -51,9 +54,14 @@ class IntegrationInspection:
     def findings(self) -> Iterator[IntegrationFinding]:
         """Causes first, then what follows from them."""
         one, around = self.one, Surroundings(self.services, self.host, self.one)
-        files = [*self._login(), *host_checks.file_findings(one, self._parts, self._files)]
+        foreign = foreign_files(one, self._parts, one, self._files)
+        files = [*self._login(), *([foreign_finding(one, foreign)] if foreign else [])]
+        files += host_checks.file_findings(one, self._parts, self._files)
         files += host_checks.rights_findings(one, self._parts, self._files)
         yield from files
+        if one.token and one.variables:
+            says = f"every user can read the values of {', '.join(one.variables)} in {one.path(RECORD)}"
+            yield warn("rights", says, f"{one.command('apply')}; then change those that are secret")
         yield from _or_unread("access", lambda: self._access(around.needed_files()))
         yield from around.findings()
         if one.product is Product.ORACLE:
@@ -67,6 +75,7 @@ class IntegrationInspection:
         if one.unit:
             yield host_checks.service_finding(one, self.service)
         if one.product in SERVERS:
+            yield from _or_unread("other sites", lambda: [other_sites(self.host, one, one).finding()])
             yield from handshake_findings(self.host, one)
 
     @cached_property
@@ -85,7 +94,9 @@ class IntegrationInspection:
     @cached_property
     def _parts(self) -> Sequence[FilePart]:
         """The files for the PIN that the host has; `_login` says whether that is the right one."""
-        return parts_of(self.one, self._stored_pin.reveal().rstrip("\r\n"))
+        one = self.one
+        values = {**stored_values(self.host, one), **configured_values(self.services, one), **one.variables}
+        return parts_of(one, self._stored_pin.reveal().rstrip("\r\n"), values)
 
     @cached_property
     def _hsm(self) -> ServiceKeys | HsmctlError:

@@ -18,16 +18,21 @@ from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_differences import differences
 from hsmctl.integration.rules.file_parts import file_changes
 from hsmctl.integration.rules.files import parts_of
-from hsmctl.integration.rules.finding import IntegrationLevel, required
+from hsmctl.integration.rules.finding import IntegrationLevel, required, unread
+from hsmctl.integration.rules.foreign_files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts
 from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
 from hsmctl.integration.rules.host_checks import access_finding, limit_findings
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration, Product
 from hsmctl.integration.rules.libraries import choose_library
 from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
+from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
+from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationChange, host_steps
 from hsmctl.integration.rules.web_servers import CHROOT
+from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, open_keys
 from hsmctl.integration.surroundings import Surroundings
+from hsmctl.integration.token_environment import configured_values, token_values
 
 _LIBP11_PIN = 32
 """The engine cuts a longer PIN, so every login would count as a wrong one."""
@@ -76,8 +81,14 @@ class IntegrationPlans:
             integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
             _check_alone(integration, present)
             keys = KeyPlanner(open_keys(self.services, integration, options.password_file), options)
-            integration = keys.with_keys(_logged_in(integration, keys.hsm))
-            change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
+            integration, serial = _logged_in(integration, keys.hsm)
+            change = IntegrationChange(
+                integration=keys.with_keys(integration),
+                before=before,
+                password_file=options.password_file,
+                machine=host.identity(),
+                serial=serial,
+            )
             return self._requests(change, keys) if options.certificates.csr_folder else self._set_up(change, keys, host)
 
     def remove(self, name: str, host_name: str) -> Plan:
@@ -87,8 +98,11 @@ class IntegrationPlans:
             host.check_root()
             service = host.service(one)
             change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
-            files = file_changes(name, parts_of(one), (), host.files.read(change.paths))
-        return self._plan(f"remove {one}", change, host_steps(change, files, service), (), _removal_warnings(one))
+            change, present = replace(change, machine=host.identity()), host.files.read(change.paths)
+        files = file_changes(name, own_parts(one, present), (), present)
+        kept = (f"{path} stays: hsmctl did not write it" for path in foreign_files(one, parts_of(one), one, present))
+        warnings = (*_removal_warnings(one), *kept)
+        return self._plan(f"remove {one}", change, host_steps(change, files, service), (), warnings)
 
     def _fitted(
         self, one: Integration, options: IntegrationOptions, before: Integration | None, host: ServiceHost
@@ -96,6 +110,10 @@ class IntegrationPlans:
         """The integration with its token, and with what the host has."""
         moved = bool(before is None or options.cluster or options.token)
         one, software = with_product(self._placed(one, options) if moved else one, host), host.software()
+        if one.token and one.product is not Product.ORACLE:
+            names = (*one.token_variables, *configured_values(self.services, one))
+            one = replace(one, token_variables=tuple(dict.fromkeys(names)))
+        one = replace(one, variables={}) if one.token else one
         hsm_type = self.services.cluster.show(one.cluster_id).hsm_type if one.on_cloudhsm else ""
         kept = before.library if before and before.on_cloudhsm == one.on_cloudhsm else None
         return with_library(one, choose_library(one, options.library or kept, software, hsm_type), software)
@@ -108,11 +126,12 @@ class IntegrationPlans:
             return one
         user, module = options.crypto_user or entry.user, options.module
         one = replace(one, cluster_id=replica.realm, token=token, crypto_user=user, module=module, token_slot=None)
+        one = replace(one, token_variables=())
         if not isinstance(entry, TokenEntry):
             return replace(one, token_label=one.name, variables={"SOFTHSM2_CONF": f"{one.lab_folder}/softhsm2.conf"})
         if replica.realm:
-            return replace(one, variables={})
-        return replace(one, module=module or entry.module, token_slot=entry.slot, variables=dict(entry.environment))
+            return one
+        return replace(one, module=module or entry.module, token_slot=entry.slot)
 
     def _requests(self, change: IntegrationChange, keys: KeyPlanner) -> PlannedIntegration:
         one = change.integration
@@ -124,9 +143,13 @@ class IntegrationPlans:
         service, one = host.service(change.integration), change.integration
         _check_service(one, service)
         one = one if change.before else replace(one, started=not service.processes)
+        values = token_values(self.services, host, one)
+        check_text(one, values)
+        one, beside, told = _beside_others(one, change.before, host)
         change = replace(change, integration=one, running=bool(service.processes))
         present = host.files.read(change.paths)
-        files = file_changes(one.name, parts_of(change.before), parts_of(one, keys.hsm.pin), present)
+        files = file_changes(one.name, own_parts(change.before, present), parts_of(one, keys.hsm.pin, values), present)
+        foreign = [*foreign_files(one, parts_of(one), change.before, present), *_foreign_folder(change, host)]
         around = Surroundings(self.services, host, one)
         found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
         found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
@@ -138,10 +161,11 @@ class IntegrationPlans:
             f"{'update' if change.before else 'set up'} {one}: {one.product} with {one.library}",
             change,
             (*keys.steps(one), *host_steps(change, files, service)),
-            (*needed, *keys.preconditions(one)),
-            (*warnings, *_warnings(change, present)),
+            (*beside, required(NO_FILE_REPLACED, [foreign_finding(one, foreign)]), *needed, *keys.preconditions(one)),
+            (*told, *warnings, *_warnings(change, present)),
         )
-        return PlannedIntegration(plan, differences(files, parts_of(one), present))
+        own = {path: each for path, each in files.items() if path not in foreign}
+        return PlannedIntegration(plan, differences(own, parts_of(one), present))
 
     def _plan(
         self,
@@ -190,16 +214,40 @@ def _new(options: IntegrationOptions) -> Integration:
     return Integration(name=options.name, host=options.host, product=options.product, listen=listen)
 
 
-def _logged_in(one: Integration, hsm: ServiceKeys) -> Integration:
-    """Log in once, because every worker would try a wrong PIN and so lock the user, and add the token's names."""
+def _logged_in(one: Integration, hsm: ServiceKeys) -> tuple[Integration, str]:
+    """Log in once, because every worker would try a wrong PIN and so lock the user.
+
+    Returns the integration with the token's names, and the token's serial number.
+    """
     if one.library is HsmLibrary.PKCS11_ENGINE and len(hsm.pin.encode()) > _LIBP11_PIN:
         why = f"{one.library} reads {_LIBP11_PIN} bytes, including the user's name"
         raise Conflict("the PIN is too long", why, "install pkcs11-provider, or use a shorter password")
     facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
     if not one.token:
-        return one
+        return one, ""
     slot = facts.slot_id if one.library is HsmLibrary.SUNPKCS11 else one.token_slot
-    return replace(one, token_label=facts.label, token_slot=slot)
+    return replace(one, token_label=facts.label, token_slot=slot), facts.serial
+
+
+def _beside_others(
+    one: Integration, before: Integration | None, host: ServiceHost
+) -> tuple[Integration, list[Precondition], list[str]]:
+    """The integration as it fits the other sites of its server, whether it hides one, and the warnings."""
+    if one.product not in SERVERS:
+        return one, [], []
+    try:
+        sites = other_sites(host, one, before)
+    except Conflict as error:
+        return one, [required(NO_SITE_HIDDEN, [unread("other sites", error)])], []
+    needed = required(NO_SITE_HIDDEN, [sites.finding()])
+    return replace(one, shares_port=sites.has_listen), [needed], list(sites.warnings()) if needed.holds else []
+
+
+def _foreign_folder(change: IntegrationChange, host: ServiceHost) -> list[str]:
+    """The folder for the lab's keys, if it has other content: it is replaced and deleted as a whole."""
+    folder = change.integration.lab_folder
+    files = host.files.find(folder, "*") if folder and not (change.before and change.before.lab_folder) else ()
+    return [folder] if files and f"{folder}/softhsm2.conf" not in files else []
 
 
 def _check_alone(one: Integration, present: Sequence[Integration]) -> None:

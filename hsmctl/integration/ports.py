@@ -16,7 +16,7 @@ class ServiceFiles(Protocol):
     """The files of a host."""
 
     def find(self, folder: str, pattern: str) -> Sequence[str]:
-        """The paths in a folder that match a constant pattern of the shell."""
+        """The paths in a folder that match a pattern with *, ? and [a-z]."""
         ...
 
     def read(self, paths: Sequence[str]) -> Mapping[str, HostFile]:
@@ -50,6 +50,14 @@ class ServiceHost(Protocol):
 
     def check_root(self) -> None:
         """Raise Denied unless commands run as root."""
+        ...
+
+    def identity(self) -> str:
+        """A text that differs between machines."""
+        ...
+
+    def sockets(self) -> Sequence[tuple[str, int]]:
+        """The addresses and TCP ports on which it accepts connections."""
         ...
 
     def software(self) -> HostSoftware:

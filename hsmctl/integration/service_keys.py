@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import ContextKind
@@ -18,6 +18,7 @@ from hsmctl.integration.context import IntegrationContext
 from hsmctl.integration.rules.finding import IntegrationFinding, unread
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
+from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.list_and_generate import KeyService
 from hsmctl.token.ports import Login
@@ -56,10 +57,25 @@ def find_replicas(services: IntegrationContext, cluster: str, token: str) -> tup
     return (found[0],)
 
 
-def open_keys(services: IntegrationContext, integration: Integration, password_file: str = "") -> ServiceKeys:
+def open_keys(services: IntegrationContext, integration: Integration, password_file: str) -> ServiceKeys:
     """The keys of an integration. The password of another crypto user than the context's is in the file, or typed."""
     replicas = find_replicas(services, integration.cluster_id, integration.token)
     return ServiceKeys(services, replicas, login_of(services, replicas[0], integration.crypto_user, password_file))
+
+
+def planned_keys(services: IntegrationContext, change: IntegrationChange) -> ServiceKeys:
+    """The keys of a step, after a login: a resumed operation reads the context and the password anew.
+
+    Raises:
+        Denied: the token's name now stands for another token, or the password is refused.
+    """
+    one = change.integration
+    hsm = open_keys(services, one, change.password_file)
+    facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
+    if not one.cluster_id and (facts.label != one.token_label or change.serial not in ("", facts.serial)):
+        what = f"{one.token} is not the token for which the operation was planned"
+        raise Denied(what, "its label or serial number differs", "resume it with the context that started it")
+    return hsm
 
 
 def login_of(services: IntegrationContext, replica: Replica, user: str, password_file: str) -> Login:

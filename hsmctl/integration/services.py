@@ -16,7 +16,7 @@ from hsmctl.integration.plans import IntegrationPlans
 from hsmctl.integration.ports import ServiceHosts
 from hsmctl.integration.records import IntegrationRecords
 from hsmctl.integration.rules.steps import IntegrationChange
-from hsmctl.integration.service_keys import open_keys
+from hsmctl.integration.service_keys import planned_keys
 
 
 class IntegrationServices:
@@ -38,7 +38,7 @@ class IntegrationServices:
     def _on_hsm(self, step: Step, found: Found) -> Wait[Found]:
         yield from ()
         change = IntegrationChange.of(step, found)
-        hsm = open_keys(self._services, change.integration, change.password_file)
+        hsm = planned_keys(self._services, change)
         try:
             return KEY_STEPS[step.action](ServiceKeyStep(hsm, change.integration, step.inputs))
         except (Conflict, UsageError) as error:

@@ -86,6 +86,8 @@ class MemoryServiceHost:
     """How many more it accepts."""
     served: str = ""
     closed: tuple[str, ...] = ()
+    machine: str = "first"
+    open_ports: tuple[tuple[str, int], ...] = ()
 
     def names(self):
         return ("app1",)
@@ -99,6 +101,12 @@ class MemoryServiceHost:
 
     def check_root(self):
         """It always is."""
+
+    def identity(self):
+        return self.machine
+
+    def sockets(self):
+        return self.open_ports
 
     def software(self):
         return SOFTWARE

@@ -46,8 +46,10 @@ class ShellFiles:
 
     def find(self, folder: str, pattern: str) -> Sequence[str]:
         """The paths in a folder that match."""
-        script = f'for path in {quote(folder)}/{pattern}; do [ ! -e "$path" ] || echo "path $path"; done'
-        return re.findall(r"^path (.*)$", self.shell.run(f"listing {folder}", script), re.MULTILINE)
+        pieces = re.split(r"([*?]|\[[!^]?[\w.-]+\])", f"{folder}/{pattern}")
+        word = "".join(each.replace("[^", "[!") if place % 2 else quote(each) for place, each in enumerate(pieces))
+        script = f'for path in {word}; do [ ! -e "$path" ] || printf "path %s\\n" "$path"; done'
+        return re.findall(r"^path (.*)$", self.shell.run(f"listing {folder}/{pattern}", script), re.MULTILINE)
 
     def read(self, paths: Sequence[str]) -> Mapping[str, HostFile]:
         """Those of the files and folders that exist."""

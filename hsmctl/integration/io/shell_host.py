@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import ipaddress
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,6 +20,7 @@ from hsmctl.integration.io.shell_files import ShellFiles
 from hsmctl.integration.rules.host import HostSoftware, ServiceProcess, ServiceState, layout_of
 from hsmctl.integration.rules.host_commands import HostCommand
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration
+from hsmctl.integration.rules.listeners import address_of
 from hsmctl.integration.rules.web_servers import plain_name
 
 _SOFTWARE = r"""set +e; exec 2>/dev/null
@@ -60,6 +62,9 @@ done
   grep -oiE '\b(worker_processes|ServerLimit|MaxRequestWorkers|ThreadsPerChild|nbthread|maxThreads)(\s+|=")[0-9]+' |
   sed 's/^/limit /'
 true"""
+_IDENTITY = 'echo "id $({ uname -n; cat /etc/machine-id 2>/dev/null || true; } | sha256sum | cut -c1-16)"'
+_SOCKETS = r"""cat /proc/net/tcp /proc/net/tcp6 2>/dev/null |
+  sed -n 's/^ *[0-9]*: \([0-9A-F:]*\) [0-9A-F:]* 0A .*/socket \1/p'"""
 _CLOSED = """for path; do [ -r "$path" ] || echo "closed $path"; done
 [ -z "$0" ] || find "$0" ! \\( -readable -writable \\) -printf 'closed %p\\n' -prune 2>/dev/null || echo "closed $0"
 """
@@ -98,6 +103,14 @@ class ShellHost:
         if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
             hint = "set sudo = true for this client in the context; run a lab as root"
             raise Denied(f"not root on {self.shell.host.name}", "the files of services belong to root", hint)
+
+    def identity(self) -> str:
+        """A digest of its host name and machine id."""
+        return "".join(self._ask("identifying the host", _IDENTITY)["id"])
+
+    def sockets(self) -> Sequence[tuple[str, int]]:
+        """What listens."""
+        return [_socket(each) for each in self._ask("listing open ports", _SOCKETS)["socket"]]
 
     def software(self) -> HostSoftware:
         """What is installed."""
@@ -187,6 +200,13 @@ class ShellHosts:
         """Connect to one."""
         with self.clients.connected(name) as (host, _, entry):
             yield ShellHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
+
+
+def _socket(text: str) -> tuple[str, int]:
+    """The kernel writes an address as little-endian words."""
+    address, _, port = text.partition(":")
+    packed = b"".join(bytes.fromhex(word)[::-1] for word in re.findall(".{8}", address))
+    return address_of(str(ipaddress.ip_address(packed))), int(port, 16)
 
 
 def _as(user: str, *words: str) -> tuple[str, ...]:

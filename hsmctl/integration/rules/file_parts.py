@@ -27,6 +27,8 @@ class OwnFile:
     """Whether the record and the PIN give its content, so that it can be compared."""
     copy_of: str = ""
     """A file on the host that gives its content."""
+    mark: str = ""
+    """A text by which hsmctl knows its own file outside the integration's folder."""
 
     @property
     def secret(self) -> bool:
@@ -82,6 +84,28 @@ def file_changes(
     return {path: change for path, change in changes.items() if not _is_there(change, present.get(path))}
 
 
+def edits_since(
+    name: str,
+    new: Sequence[FilePart],
+    old: Sequence[FilePart],
+    present: Mapping[str, HostFile],
+    restored: Mapping[str, HostFile],
+) -> FileChanges:
+    """What others have changed in their files since those were saved, around the old blocks."""
+    changes = {}
+    for path in (part.path for part in new if isinstance(part, MarkedBlock) and part.path in present):
+        text = present[path].content
+        try:
+            rest = without_block(name, path, text)
+            if rest.strip() == without_block(name, path, restored.get(path, HostFile()).content).strip():
+                continue
+            blocks = (part for part in old if isinstance(part, MarkedBlock) and part.path == path)
+            changes[path] = EditedFile(next((with_block(name, block, text) for block in blocks), rest))
+        except Conflict:
+            changes[path] = EditedFile(text)
+    return changes
+
+
 def with_block(name: str, block: MarkedBlock, text: str) -> str:
     """The text with the block; a block that is there keeps its place."""
     if block.disables:
@@ -99,6 +123,12 @@ def without_block(name: str, path: str, text: str) -> str:
     found = _find(name, path, text)
     rest = text[: found.start()] + text[found.end() :] if found else text
     return rest.replace(_disabled(name), "")
+
+
+def with_blank_block(name: str, path: str, text: str) -> str:
+    """The text with empty lines instead of the block."""
+    found = _find(name, path, text)
+    return text[: found.start()] + "\n" * found[0].count("\n") + text[found.end() :] if found else text
 
 
 def _is_there(change: OwnFile | EditedFile | None, file: HostFile | None) -> bool:

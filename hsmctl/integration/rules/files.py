@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
 
@@ -18,6 +17,7 @@ from hsmctl.integration.rules.integration import (
     Product,
     record_of,
 )
+from hsmctl.integration.rules.plain_text import assignment
 from hsmctl.integration.rules.web_servers import server_parts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
@@ -27,15 +27,22 @@ _JAVA = (Product.TOMCAT, Product.JAVA)
 
 
 def parts_of(
-    integration: Integration | None, pin: str = HIDDEN, references: Mapping[str, str] | None = None
+    integration: Integration | None,
+    pin: str = HIDDEN,
+    values: Mapping[str, str] | None = None,
+    references: Mapping[str, str] | None = None,
 ) -> tuple[FilePart, ...]:
-    """The parts in the order of writing; `references` has the reference PEM file of each key, by its kind."""
+    """The parts in the order of writing.
+
+    `values` has the token's variables, and `references` the reference PEM file of each key, by its kind.
+    """
     if integration is None:
         return ()
     record = OwnFile(path=integration.path(RECORD), topic="record", content=record_of(integration), derived=False)
     if integration.product is Product.ORACLE:
         return record, *oracle.oracle_parts(integration)
-    variables = {**integration.variables, **_variables(integration, pin)}
+    of_token = {name: (values or {}).get(name, HIDDEN) for name in integration.token_variables}
+    variables = {**integration.variables, **of_token, **_variables(integration, pin)}
     parts = [record, *_environment(integration, pin, variables), *_service(integration), *_certificates(integration)]
     if integration.product in OPENSSL_SERVERS:
         parts += [*openssl.openssl_parts(integration, references or {}), *server_parts(integration, [*variables])]
@@ -71,7 +78,7 @@ def _variables(integration: Integration, pin: str) -> Mapping[str, str]:
 def _environment(integration: Integration, pin: str, variables: Mapping[str, str]) -> Iterator[OwnFile]:
     """The secrets, and the script `run`, which starts any command with the service's environment."""
     owner = "root" if integration.product in OPENSSL_SERVERS else integration.user
-    content = lines(*(f"{name}={_quoted(value)}" for name, value in variables.items()))
+    content = lines(*(assignment(name, value) for name, value in variables.items()))
     yield OwnFile(path=integration.path("pin"), topic="PIN", content=pin, mode=0o400, owner=owner)
     yield OwnFile(path=integration.path("environment"), topic="environment", content=content, mode=0o400, owner=owner)
     script = lines("#!/bin/sh", _sourcing(integration), 'exec "$@"')
@@ -92,7 +99,7 @@ def _service(integration: Integration) -> Iterator[FilePart]:
         writable = integration.lab_folder and f"ReadWritePaths=-{integration.lab_folder}"
         content = lines("[Service]", f"EnvironmentFile={_unit_environment(integration)}", writable)
         path = f"{_drop_ins(integration)}/hsmctl-{integration.name}.conf"
-        yield OwnFile(path=path, topic="environment", content=content)
+        yield OwnFile(path=path, topic="environment", content=content, mark=f"{integration.path()}/")
     elif defaults := layout_of(integration).defaults:
         content = lines(f"if [ -r {integration.path('environment')} ]; then {_sourcing(integration)}; fi")
         yield MarkedBlock(path=defaults, topic="environment", content=content)
@@ -109,8 +116,3 @@ def _drop_ins(integration: Integration) -> str:
 
 def _sourcing(integration: Integration) -> str:
     return f"set -a; . {integration.path('environment')}; set +a"
-
-
-def _quoted(value: str) -> str:
-    """A value that the shell and systemd read alike."""
-    return '"' + re.sub(r'([\\"$`])', r"\\\1", value) + '"'

@@ -101,6 +101,8 @@ class Integration:
     keys: tuple[ServiceKey, ...] = ()
     listen: str = ""
     """PORT or ADDRESS:PORT."""
+    shares_port: bool = False
+    """Whether Apache has a line `Listen` for the port that is not hsmctl's."""
     server_names: tuple[str, ...] = ()
     upstream: str = ""
     user: str = ""
@@ -116,8 +118,10 @@ class Integration:
     """The file of the library that talks to the HSM."""
     token_label: str = ""
     token_slot: int | None = None
-    variables: Mapping[str, str] = field(default_factory=dict)
-    """Environment variables that configure the module."""
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Environment variables for the lab's module. Earlier versions also recorded those of a token here."""
+    token_variables: tuple[str, ...] = ()
+    """The names of the token's environment variables."""
     openssl_file: str = ""
     """The system's OpenSSL configuration."""
     openssl_section: str = ""
@@ -158,8 +162,9 @@ class Integration:
 
 
 def record_of(integration: Integration) -> str:
-    """The record as JSON."""
-    return json.dumps({"format": _FORMAT, **asdict(integration)}, indent=1) + "\n"
+    """The record as JSON, without the values of a token's variables."""
+    variables = {} if integration.token else integration.variables
+    return json.dumps({"format": _FORMAT, **asdict(integration), "variables": variables}, indent=1) + "\n"
 
 
 def parse_record(text: str, where: str = "the plan") -> Integration:
@@ -188,6 +193,7 @@ def _integration(raw: Mapping[str, Any]) -> Integration:
         "keys": keys,
         "server_names": tuple(map(str, raw["server_names"])),
         "variables": {name: str(value) for name, value in dict(raw["variables"]).items()},
+        "token_variables": tuple(map(str, raw.get("token_variables", raw["variables"] if raw.get("token") else ()))),
     }
     return Integration(**_members(Integration, raw) | converted)
 

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from hsmctl.integration.rules.file_parts import OwnFile, lines
 from hsmctl.integration.rules.integration import BY_REFERENCE, HsmLibrary, Integration, Product, ServiceKey
+from hsmctl.integration.rules.plain_text import openssl_value
 
 _SEQUENCE, _VISIBLE_STRING, _UTF8_STRING = 0x30, 0x1A, 0x0C
 
@@ -23,7 +24,7 @@ def openssl_parts(integration: Integration, references: Mapping[str, str]) -> It
     """The files. The system's configuration is included and never changed, or every program would use the HSM."""
     if activation := _activation(integration):
         section = integration.openssl_section or "openssl_init"
-        included = integration.openssl_file and f".include {integration.openssl_file}"
+        included = integration.openssl_file and f".include {openssl_value(integration.openssl_file)}"
         content = lines(f"openssl_conf = {section}", included, f"[{section}]", *activation)
         yield OwnFile(path=integration.path("openssl.cnf"), topic="OpenSSL", content=content)
     derived = integration.library not in BY_REFERENCE
@@ -50,13 +51,13 @@ def _activation(integration: Integration) -> tuple[str, ...]:
         case HsmLibrary.PKCS11_PROVIDER:
             return (
                 *_provider("pkcs11"),
-                f"pkcs11-module-path = {integration.module}",
+                f"pkcs11-module-path = {openssl_value(integration.module)}",
                 f"pkcs11-module-token-pin = file:{integration.path('pin')}",
                 "pkcs11-module-quirks = no-deinit no-operation-state",
             )
         case HsmLibrary.PKCS11_ENGINE:
             sections = ("engines = engine_sect", "[engine_sect]", "pkcs11 = pkcs11_engine", "[pkcs11_engine]")
-            return *sections, f"MODULE_PATH = {integration.module}", "init = 0"
+            return *sections, f"MODULE_PATH = {openssl_value(integration.module)}", "init = 0"
         case _:
             return ()
 

@@ -34,11 +34,14 @@ def _tls_file(integration: Integration, settings: Iterator[str]) -> OwnFile:
     return OwnFile(path=integration.path("tls.conf"), topic=_TOPIC, content=lines(*settings))
 
 
+def site_path(integration: Integration) -> str:
+    """The file with the site. It is read last: Red Hat's ssl.conf sets SSLCryptoDevice too, and the last one counts."""
+    return f"{integration.home}/{layout_of(integration).sites}/zz-hsmctl-{integration.name}.conf"
+
+
 def _site_file(integration: Integration, content: str) -> OwnFile:
-    # Read last: Red Hat's ssl.conf sets SSLCryptoDevice too, and the last value counts.
-    path = f"{integration.home}/{layout_of(integration).sites}/zz-hsmctl-{integration.name}.conf"
-    note = f"# Written by hsmctl integration apply {integration.name}, which replaces changes.\n"
-    return OwnFile(path=path, topic=_TOPIC, content=note + content)
+    note = f"# Written by hsmctl integration apply {integration.name}, which replaces changes."
+    return OwnFile(path=site_path(integration), topic=_TOPIC, content=f"{note}\n{content}", mark=note)
 
 
 def _section(head: str, *body: str, end: str = "") -> str:
@@ -90,7 +93,8 @@ def _apache_tls(integration: Integration) -> Iterator[str]:
 def _apache_server(integration: Integration) -> Iterator[str]:
     """Modules and port. Where mod_ssl is enabled, the package listens on 443, and a second Listen is an error."""
     listen = f"Listen {integration.listen} https"
-    yield _unless_loaded("ssl", listen) if integration.port == "443" else listen
+    if not integration.shares_port:
+        yield _unless_loaded("ssl", listen) if integration.port == "443" else listen
     folder = "modules" if integration.home == "/etc/httpd" else "/usr/lib/apache2/modules"
     for module in ("ssl", "proxy", "proxy_http", "headers") if integration.upstream else ("ssl", "alias"):
         yield _unless_loaded(module, f"LoadModule {module}_module {folder}/mod_{module}.so")

@@ -1,0 +1,31 @@
+"""The values of a token's variables. They can be passwords, so records and plans have only their names."""
+
+from __future__ import annotations
+
+from hsmctl.base.errors import Conflict
+from hsmctl.integration.context import IntegrationContext
+from hsmctl.integration.ports import ServiceHost
+from hsmctl.integration.rules.host import HostFile
+from hsmctl.integration.rules.integration import Integration
+from hsmctl.integration.rules.plain_text import assigned
+
+
+def stored_values(host: ServiceHost, one: Integration) -> dict[str, str]:
+    """The values in the integration's private file on the host."""
+    path = one.path("environment")
+    return assigned(host.files.read([path]).get(path, HostFile()).content) if one.token_variables else {}
+
+
+def configured_values(services: IntegrationContext, one: Integration) -> dict[str, str]:
+    """The variables of the token in the context. CloudHSM's library has its own configuration on the host."""
+    tokens = (each for each in services.context.tokens if each.name == one.token and not one.cluster_id)
+    return {name: value for each in tokens for name, value in each.environment.items()}
+
+
+def token_values(services: IntegrationContext, host: ServiceHost, one: Integration) -> dict[str, str]:
+    """The values from the context, else from the host; raises Conflict if neither has one."""
+    known = {**stored_values(host, one), **configured_values(services, one), **one.variables}
+    for name in (each for each in one.token_variables if each not in known):
+        why = f"neither the token {one.token} of this context nor {one.host} has it"
+        raise Conflict(f"no value for {name}", why, "add it to the environment of the token")
+    return {name: known[name] for name in one.token_variables}
