@@ -130,12 +130,10 @@ class ServiceHostStep:
     def _check_host(self) -> None:
         """A resumed operation can meet another machine of the same name, or the work of another operator."""
         change, one = self.change, self.change.integration
-        moved = change.machine not in ("", self.host.identity())
         began = self.step.action not in (Action.SAVE_FILES, Action.DISCARD_SAVED)
-        if moved or (began and not change.machine and not self.host.files.read([change.saved])):
-            what = f"{one.host} is not the machine for which the operation was planned"
-            why = "its host name or machine id differs" if moved else f"it has no {change.saved}"
-            raise Conflict(what, why, "resume it with the context that started it, or abandon it")
+        if began and not self.host.files.read([change.saved]):
+            hint = "resume the operation with the context that started it, or abandon it"
+            raise Conflict(f"{one.host} does not have the files that the operation saved", f"no {change.saved}", hint)
         if self._installed() not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
             raise Conflict(f"{one} has changed", "its record is not the one that the plan was made for", hint)
@@ -200,7 +198,9 @@ class ServiceHostStep:
 
     def _discard(self, stays: Integration | None) -> None:
         one = self.change.integration
-        lab = [one.lab_folder] if one.lab_folder and not (stays and stays.lab_folder) else []
+        # The lab refuses a folder that has other content, which must stay.
+        copied = one.lab_folder and self.step.action is not Action.COPY_LAB_KEYS
+        lab = [one.lab_folder] if copied and not (stays and stays.lab_folder) else []
         self.host.files.discard([self.change.saved, *lab], own_folders(one))
 
     def _keys(self) -> ServiceKeys:

@@ -6,10 +6,13 @@ import secrets
 import ssl
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.output_files import check_outputs
 from hsmctl.change.rules.plan import Action, Precondition, Step
 from hsmctl.integration.io.certificates import chain_for, read_certificates
+from hsmctl.integration.key_runners import REQUEST_FILE
 from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
@@ -125,6 +128,7 @@ class KeyPlanner:
         inputs = {"key": key.label, "subject": subject, "days": str(source.days)}
         if source.csr_folder:
             path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
+            check_outputs((Path(path), REQUEST_FILE))
             says = f"write a certificate signing request for {subject} and {key.label} to {path}"
             return Step(action=Action.REQUEST_CERTIFICATE, says=says, inputs={**inputs, "path": path})
         signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"

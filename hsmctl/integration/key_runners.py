@@ -8,7 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action
 from hsmctl.integration.rules.integration import Integration, ServiceKey
@@ -18,6 +18,13 @@ from hsmctl.token.ports import Token
 from hsmctl.token.rules.key import CLASS_NUMBERS, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
+
+REQUEST_FILE = FileKind(
+    earlier=rb"-----BEGIN CERTIFICATE REQUEST-----[^-]+-----END[^-]+-----\s*\Z",
+    mode=0o644,
+    makes_folder=True,
+    failure=Conflict,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +44,7 @@ class ServiceKeyStep:
     def request(self) -> Found:
         """Write a certificate signing request on this machine."""
         path = Path(self.inputs["path"])
-        try:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            write_atomically(path, self._request(), 0o644)
-        except OSError as error:
-            raise Conflict(f"cannot write {path}", error.strerror or str(error), "choose another --csr-out") from error
+        write_output(path, REQUEST_FILE, self._request())
         return {f"{self._key.kind}_csr": str(path)}
 
     def issue(self) -> Found:

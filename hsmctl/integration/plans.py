@@ -81,14 +81,8 @@ class IntegrationPlans:
             integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
             _check_alone(integration, present)
             keys = KeyPlanner(open_keys(self.services, integration, options.password_file), options)
-            integration, serial = _logged_in(integration, keys.hsm)
-            change = IntegrationChange(
-                integration=keys.with_keys(integration),
-                before=before,
-                password_file=options.password_file,
-                machine=host.identity(),
-                serial=serial,
-            )
+            integration = keys.with_keys(_logged_in(integration, keys.hsm))
+            change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             return self._requests(change, keys) if options.certificates.csr_folder else self._set_up(change, keys, host)
 
     def remove(self, name: str, host_name: str) -> Plan:
@@ -98,7 +92,7 @@ class IntegrationPlans:
             host.check_root()
             service = host.service(one)
             change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
-            change, present = replace(change, machine=host.identity()), host.files.read(change.paths)
+            present = host.files.read(change.paths)
         files = file_changes(name, own_parts(one, present), (), present)
         kept = (f"{path} stays: hsmctl did not write it" for path in foreign_files(one, parts_of(one), one, present))
         warnings = (*_removal_warnings(one), *kept)
@@ -149,7 +143,7 @@ class IntegrationPlans:
         change = replace(change, integration=one, running=bool(service.processes))
         present = host.files.read(change.paths)
         files = file_changes(one.name, own_parts(change.before, present), parts_of(one, keys.hsm.pin, values), present)
-        foreign = [*foreign_files(one, parts_of(one), change.before, present), *_foreign_folder(change, host)]
+        foreign = foreign_files(one, parts_of(one), change.before, present)
         around = Surroundings(self.services, host, one)
         found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
         found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
@@ -214,19 +208,16 @@ def _new(options: IntegrationOptions) -> Integration:
     return Integration(name=options.name, host=options.host, product=options.product, listen=listen)
 
 
-def _logged_in(one: Integration, hsm: ServiceKeys) -> tuple[Integration, str]:
-    """Log in once, because every worker would try a wrong PIN and so lock the user.
-
-    Returns the integration with the token's names, and the token's serial number.
-    """
+def _logged_in(one: Integration, hsm: ServiceKeys) -> Integration:
+    """Log in once, because every worker would try a wrong PIN and so lock the user, and add the token's names."""
     if one.library is HsmLibrary.PKCS11_ENGINE and len(hsm.pin.encode()) > _LIBP11_PIN:
         why = f"{one.library} reads {_LIBP11_PIN} bytes, including the user's name"
         raise Conflict("the PIN is too long", why, "install pkcs11-provider, or use a shorter password")
     facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
     if not one.token:
-        return one, ""
+        return one
     slot = facts.slot_id if one.library is HsmLibrary.SUNPKCS11 else one.token_slot
-    return replace(one, token_label=facts.label, token_slot=slot), facts.serial
+    return replace(one, token_label=facts.label, token_slot=slot)
 
 
 def _beside_others(
@@ -241,13 +232,6 @@ def _beside_others(
         return one, [required(NO_SITE_HIDDEN, [unread("other sites", error)])], []
     needed = required(NO_SITE_HIDDEN, [sites.finding()])
     return replace(one, shares_port=sites.has_listen), [needed], list(sites.warnings()) if needed.holds else []
-
-
-def _foreign_folder(change: IntegrationChange, host: ServiceHost) -> list[str]:
-    """The folder for the lab's keys, if it has other content: it is replaced and deleted as a whole."""
-    folder = change.integration.lab_folder
-    files = host.files.find(folder, "*") if folder and not (change.before and change.before.lab_folder) else ()
-    return [folder] if files and f"{folder}/softhsm2.conf" not in files else []
 
 
 def _check_alone(one: Integration, present: Sequence[Integration]) -> None:

@@ -52,10 +52,6 @@ class ServiceHost(Protocol):
         """Raise Denied unless commands run as root."""
         ...
 
-    def identity(self) -> str:
-        """A text that differs between machines."""
-        ...
-
     def sockets(self) -> Sequence[tuple[str, int]]:
         """The addresses and TCP ports on which it accepts connections."""
         ...

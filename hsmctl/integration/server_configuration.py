@@ -36,7 +36,10 @@ def other_sites(host: ServiceHost, one: Integration, installed: Integration | No
     else:
         listeners = list(tomcat_listeners(main, files.read))
     listens = [each for each in listens if each.file != site_path(one)]
-    return OtherSites(one=one, listeners=listeners, listens=listens, sockets=host.sockets(), installed=installed)
+    wrote = installed is None and bool(host.files.read([one.path("run")]))
+    return OtherSites(
+        one=one, listeners=listeners, listens=listens, sockets=host.sockets(), installed=installed, wrote=wrote
+    )
 
 
 @dataclass(frozen=True, slots=True)

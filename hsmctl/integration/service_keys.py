@@ -19,6 +19,7 @@ from hsmctl.integration.rules.finding import IntegrationFinding, unread
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
 from hsmctl.integration.rules.steps import IntegrationChange
+from hsmctl.integration.token_environment import configured_values
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.list_and_generate import KeyService
 from hsmctl.token.ports import Login
@@ -72,9 +73,11 @@ def planned_keys(services: IntegrationContext, change: IntegrationChange) -> Ser
     one = change.integration
     hsm = open_keys(services, one, change.password_file)
     facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
-    if not one.cluster_id and (facts.label != one.token_label or change.serial not in ("", facts.serial)):
+    # Only plans of earlier versions have values; for later ones the operation knows what the token's name meant.
+    other = one.variables and one.variables != configured_values(services, one)
+    if not one.cluster_id and (facts.label != one.token_label or other):
         what = f"{one.token} is not the token for which the operation was planned"
-        raise Denied(what, "its label or serial number differs", "resume it with the context that started it")
+        raise Denied(what, "its label or environment differs", "resume it with the context that started it")
     return hsm
 
 

@@ -6,7 +6,8 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import Found, OperationFailed
-from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.plan import Action, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.integration.checks import IntegrationChecks
 from hsmctl.integration.context import IntegrationContext
 from hsmctl.integration.guides import IntegrationGuides
@@ -17,6 +18,8 @@ from hsmctl.integration.ports import ServiceHosts
 from hsmctl.integration.records import IntegrationRecords
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.service_keys import planned_keys
+
+_WITH_LOGIN = (*KEY_STEPS, Action.COPY_LAB_KEYS, Action.WRITE_FILES)
 
 
 class IntegrationServices:
@@ -32,7 +35,7 @@ class IntegrationServices:
     @property
     def playbook(self) -> Playbook:
         """How the steps are run. One that was interrupted is run again."""
-        on_hsm, on_host = (Runner(run, lambda _, __: None) for run in (self._on_hsm, self._on_host))
+        on_hsm, on_host = (Runner(run, lambda _, __: None, uses=_uses) for run in (self._on_hsm, self._on_host))
         return Playbook({**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)})
 
     def _on_hsm(self, step: Step, found: Found) -> Wait[Found]:
@@ -51,3 +54,15 @@ class IntegrationServices:
         with self.records.hosts.open(change.integration.host) as host:
             ServiceHostStep(self._services, host, change, step).run()
         return {}
+
+
+def _uses(step: Step, found: Found) -> Uses:
+    """Certificates are in the plan. A cluster is found by its id, whatever the name of its token."""
+    change = IntegrationChange.of(step, found)
+    one, logs_in = change.integration, step.action in _WITH_LOGIN and not change.removes
+    token = one.token if logs_in and not one.cluster_id else ""
+    return Uses(
+        files=(change.password_file if logs_in else "", step.inputs.get("path", "")),
+        clients=(one.host,) if step.action in HOST_STEPS else (),
+        tokens=(token, step.inputs.get("ca_token", "")),
+    )

@@ -6,7 +6,7 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
-from service_world import AWS_MODULE, BARE, ServiceWorld
+from service_world import AWS_MODULE, BARE
 from softhsm_token import PASSWORD, USER
 from stage import staged
 from world import HSMS
@@ -18,23 +18,6 @@ SITE = "web --server-name a.test --generate ec --self-signed --product"
 APPLY = f"integration apply {SITE} nginx"
 REMOVE = "integration remove web --confirm p1-web"
 MASTER_KEY = "ORACLE.TDE.HSM.MK.06AB"
-
-
-@pytest.fixture(scope="module")
-def token(tmp_path_factory):
-    world = ServiceWorld(tmp_path_factory.mktemp("services"))
-    with world.real.stack:
-        world.do("key generate EC --label ca --for ca")
-        world.do("key generate RSA --label tls --for tls")
-        world.do(f"key selfsign ca --subject CN=CA --ca --out {world.folder}/ca.pem")
-        yield world
-
-
-@pytest.fixture
-def world(token, monkeypatch):
-    monkeypatch.chdir(token.folder)
-    token.reset()
-    return token
 
 
 @pytest.mark.parametrize("product", ["nginx", "apache", "haproxy", "tomcat", "java --user build"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import socket
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -66,6 +67,17 @@ def test_a_key_file_is_found_and_a_reference_to_the_same_key_is_not(tmp_path) ->
     (tmp_path / "old key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     (tmp_path / "reference").write_bytes(reference_pem(public, "0x2a"))
     assert HOST.key_files([str(tmp_path), "/nowhere"]) == {f"{tmp_path}/old key": public.decode()}
+
+
+def test_a_pattern_has_only_wildcards(tmp_path) -> None:
+    for name in (f"{ODD}1", f"{ODD}x"):
+        (tmp_path / name).touch()
+    assert HOST.files.find(str(tmp_path), f"?{ODD[1:]}[0-9]") == [f"{tmp_path}/{ODD}1"]
+
+
+def test_an_open_port_is_found() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert server.getsockname() in HOST.sockets()
 
 
 def test_limits_are_read_without_comments(tmp_path) -> None:

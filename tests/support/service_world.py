@@ -86,7 +86,6 @@ class MemoryServiceHost:
     """How many more it accepts."""
     served: str = ""
     closed: tuple[str, ...] = ()
-    machine: str = "first"
     open_ports: tuple[tuple[str, int], ...] = ()
 
     def names(self):
@@ -101,9 +100,6 @@ class MemoryServiceHost:
 
     def check_root(self):
         """It always is."""
-
-    def identity(self):
-        return self.machine
 
     def sockets(self):
         return self.open_ports

@@ -5,12 +5,12 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from dataclasses import fields
-from pathlib import Path
 from typing import Any
 
 import click
 
 from hsmctl.base.errors import UsageError
+from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.session import Session
 from hsmctl.integration.rules.integration import HsmLibrary, Product
 from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions
@@ -104,14 +104,14 @@ def _taken(kind: type[CertificateSource | IntegrationOptions], typed: dict[str, 
 def _source(typed: dict[str, Any]) -> CertificateSource:
     typed["files"] = {path: _read(path) for path in typed["files"]}
     typed["ca_certificate"] = _read(typed["ca_certificate"]) if typed["ca_certificate"] else b""
-    typed["csr_folder"] = _absolute(typed["csr_folder"])
+    typed["csr_folder"] = absolute(typed["csr_folder"])
     return CertificateSource(**typed)
 
 
 def _options(typed: dict[str, Any], source: CertificateSource) -> IntegrationOptions:
     typed["product"] = typed["product"] and Product(typed["product"])
     typed["library"] = typed["library"] and HsmLibrary(typed["library"])
-    typed["password_file"] = _absolute(typed["password_file"])
+    typed["password_file"] = absolute(typed["password_file"])
     names = (name.strip().lower() for names in typed["server_names"] for name in names.split(","))
     typed["server_names"] = tuple(dict.fromkeys(filter(None, names)))
     return IntegrationOptions(**typed, certificates=source)
@@ -121,8 +121,3 @@ def _read(path: str) -> bytes:
     if data := read_all(path, "certificate", _READ_SECONDS):
         return data
     raise UsageError(path, "the file is empty", "give a certificate, as PEM or DER")
-
-
-def _absolute(path: str) -> str:
-    """An operation can be resumed in another folder."""
-    return path and str(Path(path).absolute())

@@ -62,7 +62,6 @@ done
   grep -oiE '\b(worker_processes|ServerLimit|MaxRequestWorkers|ThreadsPerChild|nbthread|maxThreads)(\s+|=")[0-9]+' |
   sed 's/^/limit /'
 true"""
-_IDENTITY = 'echo "id $({ uname -n; cat /etc/machine-id 2>/dev/null || true; } | sha256sum | cut -c1-16)"'
 _SOCKETS = r"""cat /proc/net/tcp /proc/net/tcp6 2>/dev/null |
   sed -n 's/^ *[0-9]*: \([0-9A-F:]*\) [0-9A-F:]* 0A .*/socket \1/p'"""
 _CLOSED = """for path; do [ -r "$path" ] || echo "closed $path"; done
@@ -103,10 +102,6 @@ class ShellHost:
         if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
             hint = "set sudo = true for this client in the context; run a lab as root"
             raise Denied(f"not root on {self.shell.host.name}", "the files of services belong to root", hint)
-
-    def identity(self) -> str:
-        """A digest of its host name and machine id."""
-        return "".join(self._ask("identifying the host", _IDENTITY)["id"])
 
     def sockets(self) -> Sequence[tuple[str, int]]:
         """What listens."""

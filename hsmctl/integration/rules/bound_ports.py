@@ -9,14 +9,14 @@ from collections.abc import Iterator, Mapping
 from hsmctl.integration.rules.listeners import Listener, ReadFiles, address_of, line_at, ports_of, unreadable
 
 _NOT_TCP = re.compile(r"/|(unix|abnsz?|fd|sockpair|uxst|uxdg|udp[46]?|quic[46]|dgram\+\w+)@")
+_SETENV = re.compile(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""", re.MULTILINE)
 _ELEMENT = re.compile(r"""<(Server|Connector)\b((?:"[^"]*"|'[^']*'|[^>"'])*)>""")
 
 
 def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[Listener]:
     """Every `bind` and `stats socket`."""
-    known = dict(variables)
+    known = {**variables, **dict(_SETENV.findall("\n".join(files.values())))}
     for file, text in files.items():
-        known |= re.findall(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""", text, re.MULTILINE)
         for found in re.finditer(r"^[ \t]*(?:bind|stats[ \t]+socket)[ \t]+([^\s#]+)", text, re.MULTILINE):
             filled = re.sub(r"\$\{(\w+)\}|\$(\w+)", lambda name: known.get(name[1] or name[2], name[0]), found[1])
             for where in re.sub("[\"']", "", filled).split(","):

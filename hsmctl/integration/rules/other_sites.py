@@ -34,6 +34,8 @@ class OtherSites:
     """The addresses and ports on which the host accepts connections now."""
     installed: Integration | None = None
     """The record that the host has."""
+    wrote: bool = False
+    """Whether the host has files of the integration but no record, which would name its port."""
 
     def finding(self) -> IntegrationFinding:
         """The first conflict, with its fix."""
@@ -151,7 +153,7 @@ class OtherSites:
 
     def _is_held(self) -> bool:
         """Whether a socket is open that no line explains. HAProxy would share it, and other servers would not start."""
-        explained = self.installed and self.installed.port == self.one.port
+        explained = self.wrote or (self.installed and self.installed.port == self.one.port)
         if explained or self._others or any(each.on(self._port) for each in self.listens):
             return False
         return any(port == self._port and overlap(address, self._address) for address, port in self.sockets)

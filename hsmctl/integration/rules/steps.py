@@ -26,10 +26,6 @@ class IntegrationChange:
     running: bool = False
     """Whether its service was running."""
     password_file: str = ""
-    machine: str = ""
-    """The identity of the host; another context can give its name to another machine."""
-    serial: str = ""
-    """The serial number of a token outside a cluster, for the same reason."""
 
     @classmethod
     def of(cls, step: Step, found: Mapping[str, str]) -> IntegrationChange:
@@ -42,8 +38,6 @@ class IntegrationChange:
             removes=bool(inputs["removes"]),
             running=bool(inputs["running"]),
             password_file=inputs["password_file"],
-            machine=inputs.get("machine", ""),
-            serial=inputs.get("serial", ""),
         )
 
     def carried_by(self, step: Step) -> Step:
@@ -54,8 +48,6 @@ class IntegrationChange:
             "removes": "yes" if self.removes else "",
             "running": "yes" if self.running else "",
             "password_file": self.password_file,
-            "machine": self.machine,
-            "serial": self.serial,
         }
         return replace(step, inputs={**inputs, **step.inputs})
 
