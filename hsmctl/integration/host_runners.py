@@ -142,7 +142,7 @@ class ServiceHostStep:
         """The record on the host; it is the plan's own if the two are written alike."""
         one, path = self.change.integration, self.change.integration.path(RECORD)
         file = self.host.files.read([path]).get(path)
-        found = file and replace(parse_record(file.content, f"{path} on {one.host}"), host=one.host)
+        found = replace(parse_record(file.content, f"{path} on {one.host}"), host=one.host) if file else None
         planned = (each for each in (self.change.before, self.change.after) if each and found)
         return next((each for each in planned if found and record_of(each) == record_of(found)), found)
 
