@@ -49,7 +49,7 @@ def test_no_condition_needs_a_tag_unless_it_is_asked_for() -> None:
         return [name for each in every for names in each.conditions.values() for name in names if "Tag/" in name]
 
     assert tags("") == []
-    assert tags("team") == ["aws:RequestTag/team", "aws:ResourceTag/team"]
+    assert tags("team") == ["aws:RequestTag/team", "aws:ResourceTag/team", "aws:ResourceTag/team"]
 
 
 RESOURCES = {
@@ -84,6 +84,28 @@ def test_the_policy_is_printed_as_iam_json(role: PolicyRole, tmp_path: Path) -> 
     sids = [statement["Sid"] for statement in document["Statement"]]
     assert len(sids) == len(set(sids))
     assert not any("*" in statement["Action"] for statement in document["Statement"])
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("backup", "may delete any backup, and share it"),
+        ("backup --tag team", "may delete any backup with the tag team, and share it"),
+        ("drill", "may give any cluster the tag hsmctl:drill and then delete it"),
+        ("drill --tag team", "may delete any HSM, any backup"),
+        ("scaler --only cluster-a2b3c4d5e6f", "may delete any HSM"),
+        ("provisioner --in eu-central-1", "may delete any HSM"),
+        ("break-glass --only cluster-a2b3c4d5e6f", "--only does not limit which backups"),
+        ("kms --in eu-central-1", "every key store"),
+        ("viewer --only cluster-a2b3c4d5e6f", ""),
+        ("scaler", ""),
+    ],
+)
+def test_a_role_that_may_do_more_than_expected_says_so(words: str, said: str, tmp_path: Path) -> None:
+    ran = hsmctl(World(), "iam", "policy", *words.split(), folder=tmp_path)
+    assert json.loads(ran.out)["Statement"]
+    assert said in ran.err
+    assert bool(ran.err) == bool(said)
 
 
 def test_the_scaler_policy_allows_all_calls_of_scaling_plans(tmp_path: Path) -> None:

@@ -3,8 +3,10 @@
 The record is a text of entries with an empty line between:
 
     $ CLUSTER=$(hsmctl cluster list -o name)      a run; its answer goes by the name CLUSTER from here on
+    $ NAME=value hsmctl …                         a run with a variable in its environment
     < correct horse                               a line to type when the run asks for one
     exit 0, stdout                                its exit code, and the streams it wrote to
+    writes lab.prom                               its answer is this file: metrics, or a JSON document
     corrected data.age: the reason                a value that was wrong when it was recorded, and may differ
     grows data.kinds                              a list to which later versions may add
     {"schema": …}                                 its answer, as far as programs read it
@@ -27,8 +29,15 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-FILES = HERE.parent / "data" / "recorded" / "files"
-RECORD = HERE.parent / "data" / "recorded" / "commands.txt"
+DATA = HERE.parent / "data" / "recorded"
+FILES = DATA / "files"
+RELEASES = ("7a2d0b9", "5f2128f")
+"""The commits whose answers are recorded, oldest first."""
+RECORDS = {
+    name: [DATA / release / name for release in RELEASES if (DATA / release / name).exists()]
+    for name in ("commands.txt", "services.txt")
+}
+"""The records of one name begin with the same command lines, so one run is compared with all of them."""
 VARIES = "<varies>"
 WORDS = ("verdict", "before", "after", "found", "algorithm")
 """Fields whose text programs read; any other text with a space in it is for people and may change."""
@@ -43,6 +52,7 @@ _INVENTED = (
     (r"\b127\.\d+\.\d+\.\d+(?::\d+)?(?:/\d+)?", "<address>"),
     (r"\bid=(?:%[0-9A-F]{2}){8,}", "id=<id>"),
     (r"\b[0-7][0-9A-HJKMNP-TV-Z]{25}\b", "<ulid>"),
+    (r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<uuid>"),
     (r"\b(?:0x)?[0-9a-f]{16,}\b", "<hex>"),
     (r"\b(?!111122223333)\d{12}\b", "<account>"),
 )
@@ -56,6 +66,7 @@ class Entry:
     comment: str = ""
     typed: list[str] = field(default_factory=list)
     ended: str = ""
+    writes: str = ""
     corrected: dict[str, str] = field(default_factory=dict)
     """Reasons by the path of the value, or by `exit 0, stdout`."""
     grows: list[str] = field(default_factory=list)
@@ -65,11 +76,16 @@ class Entry:
     @property
     def command(self) -> tuple[str, str | None]:
         """What is typed after `hsmctl`, and the name its answer goes by."""
-        match = re.fullmatch(r"(?:(\w+)=\$\()?hsmctl ?(.*?)(\))?", self.line)
+        match = re.fullmatch(r"(?:(\w+)=\$\()?(?:\w+=\S+ )*hsmctl ?(.*?)(\))?", self.line)
         return (match[2] if match[1] or not match[3] else match[2] + match[3]), match[1]
 
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables that stand before `hsmctl`."""
+        return dict(re.findall(r"(\w+)=([^\s$]+) ", re.match(r"(.*?)hsmctl(?: |$)", self.line)[1]))
 
-def read(path: Path = RECORD) -> list[Entry]:
+
+def read(path: Path) -> list[Entry]:
     """The entries of a record."""
     return [entry(block) for block in path.read_text().split("\n\n") if re.search(r"^\$", block, re.M)]
 
@@ -79,12 +95,14 @@ def entry(block: str) -> Entry:
     comment, _, rest = ("\n" + block).partition("\n$ ")
     line, *lines = rest.splitlines()
     found = Entry(line=line, comment=comment.strip("\n"))
-    while (lines and lines[0][:1] == "<") or (lines and lines[0].startswith(("exit ", "corrected ", "grows "))):
+    while lines and lines[0].startswith(("<", "exit ", "writes ", "corrected ", "grows ")):
         first = lines.pop(0)
         if first.startswith("<"):
             found.typed.append(first[2:])
         elif first.startswith("exit "):
             found.ended = first
+        elif first.startswith("writes "):
+            found.writes = first.removeprefix("writes ")
         elif first.startswith("grows "):
             found.grows.append(first.removeprefix("grows "))
         else:
@@ -94,7 +112,7 @@ def entry(block: str) -> Entry:
     return found
 
 
-def write(entries: Iterable[Entry], path: Path = RECORD) -> None:
+def write(entries: Iterable[Entry], path: Path) -> None:
     """Write a record."""
     path.write_text("\n\n".join(map(block, entries)) + "\n")
 
@@ -103,6 +121,7 @@ def block(entry: Entry) -> str:
     """The lines of an entry."""
     lines = [entry.comment] if entry.comment else []
     lines += [f"$ {entry.line}", *(f"< {line}" for line in entry.typed), entry.ended]
+    lines += [f"writes {entry.writes}"] if entry.writes else []
     lines += [f"grows {where}" for where in entry.grows]
     lines += [f"corrected {where}: {why}" for where, why in entry.corrected.items()]
     lines += [] if entry.answer is None else [shaped(entry.answer)]
@@ -154,7 +173,7 @@ class Player:
             "words": words,
             "typed": [self.content(line) for line in entry.typed],
             "folder": str(self.folder),
-            "environment": self.environment,
+            "environment": self.environment | entry.variables,
             "seconds": SECONDS,
         }
         self.server.stdin.write(json.dumps(request) + "\n")
@@ -165,6 +184,8 @@ class Player:
         streams = [stream for stream, text in (("stdout", ran["out"]), ("stderr", ran["err"])) if text]
         ended = f"exit {ran['code']}, {' and '.join(streams) or 'silent'}"
         answer = None if name else told(words, ran["out"]) if ran["out"] else refused(ran["err"])
+        if entry.writes and (file := self.folder / entry.writes).exists():
+            answer = told(["-o", "prometheus" if file.suffix == ".prom" else "json"], file.read_text())
         return replace(entry, ended=ended, answer=self.plain(answer)), ran
 
     def content(self, line: str) -> str:
@@ -200,7 +221,7 @@ def told(words: list[str], text: str) -> object:
     match form:
         case "json":
             return document(text)
-        case "jsonl":
+        case "jsonl" | "ocsf":
             return [document(line) for line in text.splitlines()]
         case "name":
             return text.splitlines()

@@ -2,12 +2,19 @@
 
 from pathlib import Path
 
+import pytest
 from recorded import play
 
 
-def test_recorded_commands_end_and_answer_as_recorded(tmp_path: Path) -> None:
-    entries = play.read()
+@pytest.mark.parametrize("name", play.RECORDS)
+def test_recorded_commands_end_and_answer_as_recorded(name: str, tmp_path: Path) -> None:
+    records = {path.parent.name: play.read(path) for path in play.RECORDS[name]}
     with play.player(tmp_path) as player:
-        found = {entry.line: play.differences(entry, player.run(entry)[0]) for entry in entries}
-    told = [f"$ {line}\n    {where}: {what}" for line, each in found.items() for where, what in each.items()]
-    assert not told, "\n".join([*told, "wrong when it was recorded? `corrected PATH: REASON` in commands.txt says so"])
+        found = [player.run(entry)[0] for entry in records[play.RELEASES[-1]]]
+    told = []
+    for release, entries in records.items():
+        assert [entry.line for entry in entries] == [entry.line for entry in found[: len(entries)]]
+        for entry, now in zip(entries, found, strict=False):
+            missing = play.differences(entry, now)
+            told += [f"{release}/{name}: $ {entry.line}\n    {where}: {what}" for where, what in missing.items()]
+    assert not told, "\n".join([*told, "wrong when it was recorded? `corrected PATH: REASON` in the record says so"])

@@ -1,18 +1,28 @@
-"""Every command, argument, option and choice that was ever recorded is still accepted."""
+"""Every command, argument, option, choice and name that was ever recorded is still there."""
 
-from pathlib import Path
+import subprocess
+import sys
 
 import pytest
-from recorded import declared
+from recorded import declared, play
 
 from hsmctl.cli.root import root
 
-SHARED, *COMMANDS = (Path(__file__).parents[1] / "data" / "recorded" / "declared.txt").read_text().splitlines()
+DECLARED = {release: (play.DATA / release / "declared.txt").read_text().splitlines() for release in play.RELEASES}
+SHARED = DECLARED[play.RELEASES[0]][0]
 
 
-@pytest.mark.parametrize("line", [SHARED, *COMMANDS], ids=lambda line: line.partition(" -")[0])
-def test_what_could_be_typed_can_be_typed(line: str) -> None:
-    assert not declared.refused(line, SHARED, root)
+@pytest.mark.parametrize("release", DECLARED)
+def test_what_could_be_typed_can_be_typed(release: str) -> None:
+    lines = DECLARED[release]
+    assert {line: why for line in lines if (why := declared.refused(line, lines[0], root))} == {}
+
+
+def test_metrics_variables_and_the_commands_and_keys_of_the_ui_keep_their_names() -> None:
+    now = subprocess.run([sys.executable, play.HERE / "names.py"], capture_output=True, text=True, check=True).stdout
+    then = {line for path in play.DATA.glob("*/names.txt") for line in path.read_text().splitlines()}
+    assert then
+    assert sorted(then - set(now.splitlines())) == []
 
 
 @pytest.mark.parametrize(

@@ -48,7 +48,14 @@ def test_a_catalogue_may_grow_and_a_corrected_value_may_differ() -> None:
     assert not seen({"data": {"age": 1}}, {"data": {"age": 2}}, corrected={"data.age": "it was in minutes"})
 
 
-def test_a_record_is_read_as_it_is_written(tmp_path) -> None:
-    entries = play.read()
+def test_variables_stand_before_the_program() -> None:
+    entry = play.Entry("NAME=$(STATE=s3://hsmctl-lab/team hsmctl cluster tag lab owner=a -o name)")
+    assert entry.variables == {"STATE": "s3://hsmctl-lab/team"}
+    assert entry.command == ("cluster tag lab owner=a -o name", "NAME")
+
+
+@pytest.mark.parametrize("name", play.RECORDS)
+def test_a_record_is_read_as_it_is_written(name, tmp_path) -> None:
+    entries = play.read(play.RECORDS[name][-1])
     play.write(entries, tmp_path / "again.txt")
     assert play.read(tmp_path / "again.txt") == entries

@@ -10,11 +10,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from command_run import hsmctl
 from hsmctl.screens.state.preferences import PreferencesFile
-from recorded import play
+from recorded import lab_bucket, play
 from recorded.play import Entry, Player
+from service_world import HostFile, MemoryServiceHost
+from world import World
 
-STORED = [path for path in (Path(__file__).parents[1] / "data" / "state").iterdir() if path.is_dir()]
+STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
+"""Newest first, so that tests of only the newer ones share their copies."""
+MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
+since_5f2128f = pytest.mark.parametrize("stored", STORED[:-1], indirect=True, ids=lambda path: path.name)
 
 
 @pytest.fixture(scope="module", params=STORED, ids=lambda path: path.name)
@@ -29,10 +35,10 @@ def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
         yield player
 
 
-def answer(player: Player, words: str) -> Any:
+def answer(player: Player, words: str, code: int = 0, variables: str = "") -> Any:
     """The data of a command's answer."""
-    entry, ran = player.run(Entry(f"hsmctl {words} -o json"))
-    assert entry.ended.startswith("exit 0,"), ran["out"] + ran["err"]
+    entry, ran = player.run(Entry(f"{variables}hsmctl {words} -o json"))
+    assert entry.ended.startswith(f"exit {code},"), ran["out"] + ran["err"]
     return json.loads(ran["out"])["data"]
 
 
@@ -71,3 +77,67 @@ def test_the_lab_goes_on_with_the_operation_and_the_initialization(stored: Playe
     assert not answer(stored, "operation list")
     assert answer(stored, "cluster init status begun")["stage"] == "verified"
     assert answer(stored, "cluster init sign begun")["stage"] == "signed"
+
+
+@since_5f2128f
+def test_the_journal_is_whole(stored: Player) -> None:
+    verified = answer(stored, "journal verify")
+    assert verified["records"]
+    assert not verified["problems"]
+
+
+@since_5f2128f
+def test_the_manifest_is_verified_and_a_drill_takes_it(stored: Player) -> None:
+    start_lab(stored)
+    (manifest,) = (stored.folder / "state" / "manifests").glob("*/*.json")
+    assert answer(stored, f"posture verify {manifest}")["valid"]
+    answer(stored, "lab fault inject backup-taken")
+    assert answer(stored, f"backup drill {manifest.parent.name} --dry-run")["ready"]
+
+
+@since_5f2128f
+def test_the_posture_is_compared_with_its_baseline(stored: Player) -> None:
+    start_lab(stored)
+    changes = answer(stored, "posture diff", 1)["changes"]
+    assert [change["word"] for change in changes if change["kind"] == "cluster"] == ["added"]
+
+
+@since_5f2128f
+def test_a_team_goes_on_with_its_bucket(stored: Player) -> None:
+    start_lab(stored)
+    objects = lab_bucket.LabBucket(stored.run(Entry("hsmctl lab env"))[1]["out"]).objects()
+    assert objects == {key: (stored.folder / "bucket" / key).read_bytes() for key in objects}
+    newcomer = MEMBER.replace("=member", "=newcomer")
+    for machine in (MEMBER, newcomer):
+        assert not answer(stored, "journal verify", variables=machine)["problems"]
+        (hold,) = answer(stored, "sync hold list", variables=machine)
+        assert hold["reason"] == "the team is looking into it"
+        assert answer(stored, "sync history --since 36500d", variables=machine)
+    (interrupted,) = answer(stored, "operation list", variables=newcomer)
+    stored.run(Entry(f"{newcomer}hsmctl team unlock {hold['cluster']} --reason killed"))  # unless it has expired
+    answer(stored, f"operation resume {interrupted['operation_id']}", variables=newcomer)
+    assert not answer(stored, "operation list", variables=MEMBER)
+
+
+@pytest.mark.parametrize("folder", STORED[:-1], ids=lambda path: path.name)
+def test_the_record_of_an_integration_is_shown_as_it_was(folder: Path, tmp_path: Path) -> None:
+    world = HostWorld()
+    record = (folder / "integration" / "integration.json").read_text()
+    world.host.files["/etc/hsmctl/integrations/web/integration.json"] = HostFile(record)
+    then = json.loads((folder / "integration" / "shown.json").read_text())["data"]
+    now = hsmctl(world, "integration", "show", "web", "-o", "json", folder=tmp_path).document["data"]
+    assert not play.missing(then, now)
+    assert hsmctl(world, "integration", "remove", "web", "--dry-run", folder=tmp_path).code == 0
+
+
+class HostWorld(World):
+    """A world with a host in memory, because the lab's host is this machine."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.host = MemoryServiceHost()
+
+    def hsmctl(self, *arguments, **named):
+        facade = super().hsmctl(*arguments, **named)
+        vars(facade.ports).update(service_hosts=self.host)
+        return facade

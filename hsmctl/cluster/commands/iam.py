@@ -13,6 +13,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement, policy
 from hsmctl.cluster.rules.iam_state import state_statements
+from hsmctl.cluster.rules.iam_warnings import policy_warnings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +53,8 @@ def show_policy(
     statements = policy(PolicyRole(role), scope)
     if url := state_url(state, "--state") if state else session.stored.context.state:
         statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
-    return session.show_local(POLICY, Policy(role=role, statements=statements))
+    warnings = tuple(policy_warnings(PolicyRole(role), scope))
+    return session.show_local(POLICY, Policy(role=role, statements=statements), warnings=warnings)
 
 
 noun = Noun("iam", "Print IAM policies.", show_policy)

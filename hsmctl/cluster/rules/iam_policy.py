@@ -33,7 +33,7 @@ class PolicyRole(StrEnum):
     KMS = "kms"
     """A viewer that can also manage KMS key stores and keys, except deleting them."""
     DRILL = "drill"
-    """A viewer that can also restore a backup into a temporary cluster, and delete that cluster."""
+    """A viewer that can also restore a backup into a temporary cluster, and delete clusters with its tag."""
     BREAK_GLASS = "break-glass"
     """Changes that cannot be undone: assume this role only with a reason, and set an alarm on its use."""
 
@@ -247,6 +247,7 @@ def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
 
 
 def _drill(scope: PolicyScope) -> tuple[Statement, ...]:
+    """CreateCluster with a tag needs TagResource, and no condition key tells that from tagging an existing cluster."""
     own, clusters = replace(scope, tag=DRILL_TAG), (scope.arn("cluster", "*"),)
     creates, changes = (
         ("cloudhsm:CreateCluster", "cloudhsm:TagResource"),
@@ -270,7 +271,12 @@ def _break_glass(scope: PolicyScope) -> tuple[Statement, ...]:
             resources=(scope.arn("cluster", scope.cluster),),
         ),
         Statement(sid="DestroyHsm", actions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface")),
-        Statement(sid="DestroyBackup", actions=("cloudhsm:DeleteBackup",), resources=(scope.arn("backup", "*"),)),
+        Statement(
+            sid="DestroyBackup",
+            actions=("cloudhsm:DeleteBackup",),
+            resources=(scope.arn("backup", "*"),),
+            conditions=scope.tagged("Resource"),
+        ),
         Statement(sid="DestroyKeyStore", actions=("kms:DeleteCustomKeyStore",)),
         *_on_kms_keys("DestroyKmsKeys", ("kms:ScheduleKeyDeletion",)),
         Statement(sid="DestroyGroup", actions=("ec2:DeleteSecurityGroup",)),

@@ -1,0 +1,28 @@
+"""What a role's policy allows beyond what its name or its options suggest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.cluster.rules.iam_policy import DRILL_TAG, PolicyRole, PolicyScope
+
+
+def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:
+    """Sentences for whoever grants the role."""
+    one_cluster = scope.cluster != "*"
+    limited = one_cluster or scope.region != "*"
+    if role is PolicyRole.BACKUP:
+        which, hint = (f" with the tag {scope.tag}", "") if scope.tag else ("", "; --tag KEY limits it")
+        yield f"this role may delete any backup{which}, and share it with any account{hint}"
+    if role is PolicyRole.DRILL:
+        yield (
+            f"this role may give any cluster the tag {DRILL_TAG} and then delete it; "
+            "to protect a cluster, deny the role cloudhsm:DeleteCluster on its ARN"
+        )
+        yield "this role may delete any HSM, any backup and any security group, whatever --in, --only and --tag say"
+    if limited and role in (PolicyRole.SCALER, PolicyRole.PROVISIONER, PolicyRole.BREAK_GLASS):
+        yield "this role may delete any HSM of the account: --only and --in do not limit DeleteHsm"
+    if one_cluster and role in (PolicyRole.BACKUP, PolicyRole.BREAK_GLASS):
+        yield "--only does not limit which backups this role may delete"
+    if limited and role in (PolicyRole.KMS, PolicyRole.BREAK_GLASS):
+        yield "this role's rights in KMS cover every key store and imported key, whatever --only and --in say"

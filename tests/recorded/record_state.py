@@ -1,0 +1,163 @@
+"""Makes a folder of stored state by using an hsmctl: what later versions have to open (test_state.py).
+
+    .venv/bin/python tests/recorded/record_state.py PYTHON tests/data/state/COMMIT
+
+It uses the hsmctl of the interpreter PYTHON. Run it as root in a container that has NGINX and is thrown away, with a
+host name that may be published: it sets up a web server, and works in /srv/hsmctl so that no path names the machine.
+
+    state/        an interrupted operation, a begun initialization, a hold, checks, a refused PIN, a manifest, a
+                  posture snapshot, and what the terminal UI remembers
+    member/       the state folder of a team's machine
+    bucket/       that team's objects, as the lab's S3 has them, with an interrupted operation and its lock
+    integration/  the record on the host, and what `integration show` said about it
+    lab.tar.gz    the lab, which is down
+    config.toml   a configuration with every key
+"""
+
+import os
+import pty
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+
+import lab_bucket
+
+HOME = Path("/srv/hsmctl")
+ENVIRONMENT = {
+    "HOME": str(HOME),
+    "HSMCTL_STATE_HOME": str(HOME / "state"),
+    "HSMCTL_LAB_HOME": str(HOME / "lab"),
+    "HSMCTL_CONFIG": str(HOME / "config.toml"),
+    "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+    "LANG": "C.UTF-8",
+    "TZ": "UTC",
+    "TERM": "xterm-256color",
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_ENDPOINT_URL": "http://127.0.0.1:9",
+}
+MEMBER = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "member"), "HSMCTL_SHARED_STATE": lab_bucket.URL}
+CONFIG = Path(__file__).parents[1] / "data" / "state" / "config.toml"
+
+
+def main() -> None:
+    """Use it, and keep what it wrote."""
+    python, target = sys.argv[1], Path(sys.argv[2])
+    program = [str(Path(python).parent / "hsmctl")]
+    HOME.mkdir(mode=0o700)
+    try:
+        shutil.copy(CONFIG, HOME)
+        use(program)
+        run(program, "lab", "down")
+        keep(target, str(Path(python).resolve().parents[0]), str(Path(python).parents[1]))
+    finally:
+        run(program, "lab", "reset", "--yes", codes=range(256))
+        shutil.rmtree(HOME)
+
+
+def use(program: list[str]) -> None:
+    """Leave something of every kind."""
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", "--delay", "2s")
+    cluster = run(program, "cluster", "list", "-o", "name").strip()
+    run(program, "sync", "check", "--via", "lab-node", codes=range(7))
+    integrate(program)
+    subprocess.run(["openssl", "genrsa", "-out", HOME / "signer.pem", "2048"], check=True)
+    run(program, "recovery", "manifest", "--sign", str(HOME / "signer.pem"))
+    run(program, "posture", "snapshot", "--baseline")
+    work_in_a_team(program, cluster)
+    run(program, "sync", "hold", "set", cluster, "--reason", "a key is on one HSM only")
+    refuse_a_pin(program)
+    run(program, "cluster", "create", "--tag", "Name=begun")
+    run(program, "hsm", "add", "begun", "--count", "1")
+    run(program, "cluster", "init", "csr", "begun")
+    run(program, "cluster", "init", "verify", "begun")
+    remember(program)
+    journal = HOME / "state" / "journal.jsonl"
+    interrupt([*program, "hsm", "add", cluster, "--zone", "us-east-1b"], ENVIRONMENT, journal.read_bytes)
+
+
+def run(program: list[str], *words: str, codes: Collection[int] = (0,), env: Mapping[str, str] = ENVIRONMENT) -> str:
+    """What a command answers."""
+    done = subprocess.run([*program, *words], env=env, capture_output=True, text=True, check=False)
+    if done.returncode not in codes:
+        sys.exit(f"hsmctl {' '.join(words)} ended with {done.returncode}\n{done.stderr}")
+    return done.stdout
+
+
+def integrate(program: list[str]) -> None:
+    """Give NGINX a key of the lab."""
+    site = ("--product", "nginx", "--server-name", "www.example.com", "--generate", "ec", "--self-signed")
+    run(program, "integration", "apply", "web", *site, "--days", "36500")
+    (HOME / "integration").mkdir()
+    shutil.copy("/etc/hsmctl/integrations/web/integration.json", HOME / "integration")
+    (HOME / "integration" / "shown.json").write_text(run(program, "integration", "show", "web", "-o", "json"))
+
+
+def work_in_a_team(program: list[str], cluster: str) -> None:
+    """Leave a check, a hold and an interrupted operation in the bucket."""
+    bucket = lab_bucket.LabBucket(run(program, "lab", "env"))
+    run(program, "sync", "check", "--via", "lab-node", codes=range(7), env=MEMBER)
+    run(program, "sync", "hold", "set", cluster, "--reason", "the team is looking into it", env=MEMBER)
+    adding = [*program, "hsm", "add", cluster, "--zone", "us-east-1a"]
+    interrupt(adding, MEMBER, lambda: b"".join(bucket.objects().values()))
+    run(program, "hsm", "wait", cluster)
+    bucket.save(HOME / "bucket")
+
+
+def refuse_a_pin(program: list[str]) -> None:
+    """Try to log in with a PIN that is wrong."""
+    pin = HOME / "lab" / "secrets" / "ops_cu"
+    right = pin.read_text()
+    pin.write_text("wrong-on-purpose")
+    run(program, "key", "list", codes=(4,))
+    pin.write_text(right)
+
+
+def remember(program: list[str]) -> None:
+    """Open the terminal UI, sort, choose a theme and a rate, and leave."""
+    pid, terminal = pty.fork()
+    if not pid:
+        os.execve(program[0], [*program, "ui", "--lab"], ENVIRONMENT)
+    for typed in ("", ":theme nord\r", ":every 60\r", "o", ":sync\r", "q"):
+        os.write(terminal, typed.encode())
+        until = time.monotonic() + 4
+        while select.select([terminal], [], [], max(0, until - time.monotonic()))[0]:
+            try:
+                os.read(terminal, 1 << 16)
+            except OSError:  # it has left
+                break
+    os.kill(pid, signal.SIGHUP)
+    os.waitpid(pid, 0)
+
+
+def interrupt(command: list[str], env: Mapping[str, str], journal: Callable[[], bytes]) -> None:
+    """Kill a command after its first step."""
+    before = journal().count(b"step-done")
+    with subprocess.Popen(command, env=env) as running:
+        while journal().count(b"step-done") == before:
+            if running.poll() is not None:
+                sys.exit(f"{' '.join(command)} ended before its first step")
+            time.sleep(0.05)
+        running.kill()
+
+
+def keep(target: Path, *ours: str) -> None:
+    """Copy what was written, with neutral paths of the program; the lab as an archive, which keeps modes."""
+    left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem")
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(HOME, target, ignore=left)
+    for path in (path for path in target.rglob("*") if path.is_file()):
+        content = path.read_bytes()
+        for name in ours:
+            content = content.replace(name.encode(), b"/opt/hsmctl")
+        path.write_bytes(content)
+    shutil.make_archive(str(target / "lab"), "gztar", target, "lab")
+    shutil.rmtree(target / "lab")
+
+
+if __name__ == "__main__":
+    main()
