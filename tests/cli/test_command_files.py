@@ -18,6 +18,18 @@ from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.root import NOUNS, root
 from hsmctl.cli.verb import Noun, Shared, Verb
 
+WRITES = re.compile(r"(^|-)out$|^--save-|\b(write|save)\b.* (file|folder)\b|file to write|output file", re.IGNORECASE)
+"""Matches the name or the help text of a parameter for an output."""
+NOT_ONE_FILE = {
+    ("cluster activate", "--sink"): "a file or a keyring; the file is created exclusively",
+    ("integration plan", "--csr-out"): "a folder",
+    ("integration apply", "--csr-out"): "a folder",
+    ("lab clone-for", "--out"): "a folder that must be empty",
+    ("metrics unit", "--out"): "a folder",
+    ("metrics unit", "--file"): "written later, by metrics write",
+}
+WITHOUT_KIND = ("key derive", "key wrap", "metrics container", "metrics dashboard", "metrics rules", "metrics targets")
+
 
 def parameters(command: click.Command | None, path: str) -> Iterator[tuple[str, Verb, click.Parameter]]:
     if isinstance(command, Noun):
@@ -31,6 +43,16 @@ EVERY = [each for noun in NOUNS for each in parameters(root.get_command(click.Co
 OUTPUTS = [each for each in EVERY if isinstance(each[2].type, OutputPath)]
 
 
+def test_every_parameter_for_an_output_is_declared_as_one() -> None:
+    undeclared = {
+        (path, each.opts[0])
+        for path, _, each in EVERY
+        if not isinstance(each.type, OutputPath | click.types.BoolParamType)
+        and (WRITES.search(each.opts[0]) or WRITES.search(getattr(each, "help", None) or ""))
+    }
+    assert undeclared - NOT_ONE_FILE.keys() <= {(path, "--out") for path in WITHOUT_KIND}
+
+
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
@@ -42,7 +64,8 @@ def test_a_key_in_place_of_an_output_stays(folder: Path, path: str, command: Ver
     assert isinstance(output.type, OutputPath)
     option = output.opts[0] if isinstance(output, click.Option) else ""
     example = next((each for each in command.examples if option in each), command.examples[0])
-    words = shlex.split(example[example.index(path) :])
+    words = shlex.split(example)[1:]
+    words = words[words.index(path.split()[0]) :]
     for word in words:
         if re.fullmatch(r"[\w.-]+\.\w{3}", word):
             (folder / word).touch()
@@ -55,6 +78,13 @@ def test_a_key_in_place_of_an_output_stays(folder: Path, path: str, command: Ver
         assert re.match(rf"hsmctl: .*{key.name}: (the file exists|it holds a private or secret key)\n", ran.err)
         assert key.read_bytes() == content
         key.unlink()
+
+
+@pytest.mark.parametrize("name", ["container", "dashboard", "rules", "targets"])
+def test_a_monitoring_file_does_not_replace_a_key(folder: Path, name: str) -> None:
+    key = write_key(folder / "key.pem").read_bytes()
+    assert hsmctl(World(), "metrics", name, "--out", "key.pem").code == ExitCode.CONFLICT
+    assert (folder / "key.pem").read_bytes() == key
 
 
 def test_a_report_does_not_replace_the_key_that_signs_it(folder: Path) -> None:
