@@ -10,6 +10,7 @@ from world import CLUSTER, ZONES, lab_context, three_hsms
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.change.rules.event import StepDone, StepStarted
 from hsmctl.change.rules.operation import StepState, operations
+from hsmctl.cluster.rules.initialization_steps import verify_step
 from hsmctl.team.rules.lease import LIFE
 
 EXPIRY = LIFE.total_seconds() + 1
@@ -171,3 +172,17 @@ def test_a_release_that_is_sent_late_leaves_a_newer_hold(team, machine, run):
     holds.put(replace(holds.of(CLUSTER), reason="second", set_at=team.clock.now()))
     run("a", "team", "online")
     assert machine("b").ports.holds.of(CLUSTER).reason == "second"
+
+
+def test_an_operation_that_needs_files_of_a_machine_is_not_resumed_on_another(machine, run):
+    first = machine("a")
+    step = verify_step({"aws_root": "/roots/aws.pem", "manufacturer_root": "/roots/maker.pem"})
+    events = first.operations.apply(first.drafts().plan("verify", three_hsms(), (step,)), first.playbook("cluster"))
+    next(events)
+    events.close()
+    (elsewhere,) = resume(run, "b")
+    assert elsewhere.code == ExitCode.CONFLICT
+    assert f"it uses /roots/aws.pem of the machine {first.ports.stored.machine}" in elsewhere.err
+    (there,) = resume(run, "a")
+    assert "verify both hardware" in there.err
+    assert "cannot be resumed here" not in there.err
