@@ -34,7 +34,7 @@ from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys, planned_keys
-from hsmctl.integration.token_environment import stored_values, token_values
+from hsmctl.integration.token_environment import redacted_values, stored_values, token_values
 from hsmctl.lab_client.ports import CloneUser
 
 _START_SECONDS = 20.0
@@ -151,11 +151,7 @@ class ServiceHostStep:
         change = self.change
         early = self.step.action in (Action.COPY_LAB_KEYS, Action.WRITE_FILES) and not change.removes
         repairs = change.before and record_of(change.before) == record_of(change.integration)
-        return not early or self._installed() != change.before or bool(repairs and not self._foreign())
-
-    def _foreign(self) -> list[str]:
-        one = self.change.integration
-        return foreign_files(one, parts_of(one), self.change.before, self.host.files.read(self.change.paths))
+        return not early or self._installed() != change.before or bool(repairs)
 
     def _check_sites(self, installed: Integration | None) -> None:
         if (after := self.change.after) and after.product in SERVERS:
@@ -180,7 +176,8 @@ class ServiceHostStep:
         before, one, files = self.change.before, self.change.integration, self.host.files
         present = files.read(self.change.paths)
         pin = present.get(one.path("pin"))
-        files.restore(self.change.paths, self.change.saved)
+        foreign = foreign_files(one, parts_of(one), one, present)
+        files.restore(["" if path in foreign else path for path in self.change.paths], self.change.saved)
         if edits := edits_since(one.name, parts_of(one), parts_of(before), present, files.read(self.change.paths)):
             files.write(edits)
         if pin and before and len({(each.cluster_id or each.token, each.crypto_user) for each in (before, one)}) == 1:
@@ -208,8 +205,9 @@ class ServiceHostStep:
         return planned_keys(self.services, self.change)
 
     def _run(self, commands: Iterable[HostCommand]) -> None:
-        for command in commands:
-            self.host.run(command)
+        with redacted_values(self.services, self.host, self.change.integration):
+            for command in commands:
+                self.host.run(command)
 
 
 HOST_STEPS: Mapping[Action, Callable[[ServiceHostStep], None]] = {

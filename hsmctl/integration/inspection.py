@@ -25,7 +25,7 @@ from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Int
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys
 from hsmctl.integration.surroundings import Surroundings
-from hsmctl.integration.token_environment import configured_values, stored_values
+from hsmctl.integration.token_environment import known_values, redacted_values
 from hsmctl.token.ports import Login
 from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
@@ -94,9 +94,8 @@ class IntegrationInspection:
     @cached_property
     def _parts(self) -> Sequence[FilePart]:
         """The files for the PIN that the host has; `_login` says whether that is the right one."""
-        one = self.one
-        values = {**stored_values(self.host, one), **configured_values(self.services, one), **one.variables}
-        return parts_of(one, self._stored_pin.reveal().rstrip("\r\n"), values)
+        values = known_values(self.services, self.host, self.one)
+        return parts_of(self.one, self._stored_pin.reveal().rstrip("\r\n"), values)
 
     @cached_property
     def _hsm(self) -> ServiceKeys | HsmctlError:
@@ -156,8 +155,9 @@ class IntegrationInspection:
             yield unknown(what, "not tested while the PIN, a file or its rights are in doubt")
         elif tests:
             try:
-                for test in tests:
-                    self.host.run(test)
+                with redacted_values(self.services, self.host, self.one):
+                    for test in tests:
+                        self.host.run(test)
                 yield ok(what, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
             except Conflict as error:
                 yield bad(what, str(error), "correct that before the service is restarted")

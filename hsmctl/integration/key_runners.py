@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict
-from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.output_files import write_output
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action
+from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
 from hsmctl.key.rules.issuing import CertificateOrder
@@ -19,12 +20,7 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
 
-REQUEST_FILE = FileKind(
-    earlier=rb"-----BEGIN CERTIFICATE REQUEST-----[^-]+-----END[^-]+-----\s*\Z",
-    mode=0o644,
-    makes_folder=True,
-    failure=Conflict,
-)
+REQUEST_FILE = replace(CSR_FILE, mode=0o644, makes_folder=True, failure=Conflict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,10 @@ class ServiceFiles(Protocol):
         ...
 
     def restore(self, paths: Sequence[str], folder: str) -> None:
-        """Put back what `save` found, and delete files that did not exist then; nothing if the folder is gone."""
+        """Put back what `save` found, and delete files that did not exist then; nothing if the folder is gone.
+
+        The paths are those of `save`; an empty one is skipped.
+        """
         ...
 
     def discard(self, folders: Sequence[str], if_empty: Sequence[str]) -> None:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from hsmctl.base.errors import Conflict
+from hsmctl.base.secret import Secret
 from hsmctl.integration.context import IntegrationContext
 from hsmctl.integration.ports import ServiceHost
 from hsmctl.integration.rules.host import HostFile
@@ -22,9 +26,23 @@ def configured_values(services: IntegrationContext, one: Integration) -> dict[st
     return {name: value for each in tokens for name, value in each.environment.items()}
 
 
+@contextmanager
+def redacted_values(services: IntegrationContext, host: ServiceHost, one: Integration) -> Iterator[None]:
+    """Make the values known as secrets, so that they are taken out of what a failing program writes."""
+    known = known_values(services, host, one)
+    secrets = [Secret(known[name]) for name in one.token_variables if name in known]
+    yield
+    secrets.clear()
+
+
+def known_values(services: IntegrationContext, host: ServiceHost, one: Integration) -> dict[str, str]:
+    """The values from an earlier version's record or plan, else from the context, else from the host."""
+    return {**stored_values(host, one), **configured_values(services, one), **one.variables}
+
+
 def token_values(services: IntegrationContext, host: ServiceHost, one: Integration) -> dict[str, str]:
-    """The values from the context, else from the host; raises Conflict if neither has one."""
-    known = {**stored_values(host, one), **configured_values(services, one), **one.variables}
+    """The value of each variable; raises Conflict if one is not known."""
+    known = known_values(services, host, one)
     for name in (each for each in one.token_variables if each not in known):
         why = f"neither the token {one.token} of this context nor {one.host} has it"
         raise Conflict(f"no value for {name}", why, "add it to the environment of the token")

@@ -81,6 +81,13 @@ def test_files_without_their_record_are_still_ours(world) -> None:
     world.do(APPLY)
 
 
+def test_taking_back_leaves_a_file_that_replaced_ours(world) -> None:
+    resume = interrupted(world, 3)
+    world.host.files[SITE], world.host.refuses = THEIRS, "nginx -t"
+    world.do(resume, 5)
+    assert world.host.files == BARE | {SITE: THEIRS}
+
+
 def test_taking_back_keeps_what_others_edited_meanwhile(world) -> None:
     resume, main, files = interrupted(world, 3), "/etc/nginx/nginx.conf", world.host.files
     files[main] = HostFile(f"{files[main].content}# later\n")
@@ -99,6 +106,13 @@ def test_the_values_of_a_token_are_only_in_private_files(world, product) -> None
     with_token(world, environment={})
     world.do("integration apply web")
     assert assigned(world.host.files[f"{WEB}/environment"].content)["VENDOR"] == ODD
+
+
+def test_a_value_that_a_failing_program_writes_is_hidden(world) -> None:
+    with_token(world, environment={"VENDOR": "marker"})
+    world.host.refuses, world.host.complaint = "nginx -t", "no login with marker"
+    assert "no login with •••" in world.do(APPLY, 5).err
+    assert "marker" not in str(world.journal.written)
 
 
 @pytest.mark.parametrize("command", ["integration apply web", REMOVE])

@@ -38,6 +38,8 @@ def test_files_are_written_through_links_with_their_modes_and_put_back(tmp_path)
     own = OwnFile(path=new, topic="PIN", content=ODD, mode=0o400, owner=ME)
     HOST.files.write({link: EditedFile("new \udcfc"), gone: None, new: own})
     assert HOST.files.read(paths) == {link: HostFile("new \udcfc", 0o640, ME), new: HostFile(ODD, 0o400, ME)}
+    HOST.files.restore(["", gone, ""], f"{tmp_path}/saved")
+    assert [file.content for file in HOST.files.read(paths).values()] == ["new \udcfc", "kept", ODD]
     for _ in range(2):
         HOST.files.restore(paths, f"{tmp_path}/saved")
         HOST.files.discard([f"{tmp_path}/saved"], [f"{tmp_path}/new", str(tmp_path)])

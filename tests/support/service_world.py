@@ -13,6 +13,7 @@ from softhsm_token import MODULE, PASSWORD, USER
 from world import CLUSTER, World
 
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.secret import redact
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.integration.rules.file_parts import OwnFile
 from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceProcess, ServiceState
@@ -64,7 +65,7 @@ class MemoryFiles(dict):
     def restore(self, paths, folder):
         for path in paths:
             self.pop(path, None)
-        self.update(self[folder])
+        self.update({path: file for path, file in self[folder].items() if path in paths})
 
     def discard(self, folders, if_empty):
         for folder in folders:
@@ -82,6 +83,7 @@ class MemoryServiceHost:
     ran: list[str] = field(default_factory=list)
     refuses: str = ""
     """The command that fails once, or `handshake`."""
+    complaint: str = "it says no"
     connections: int = 1_000
     """How many more it accepts."""
     served: str = ""
@@ -114,7 +116,7 @@ class MemoryServiceHost:
         self.ran.append(command.says)
         if command.says == self.refuses:
             self.refuses = ""
-            raise Conflict(f"{command.says} failed on app1", "it says no")
+            raise Conflict(f"{command.says} failed on app1", redact(self.complaint))
         if {"restart", "reload"} & set(command.words):
             self.served = "".join(file.content for path, file in self.files.items() if path.endswith(".crt"))
             self.state = replace(self.state, processes=(ServiceProcess(1, has_module=True),))

@@ -30,7 +30,8 @@ sync -f "$folder.new"; mv "$folder.new" "$folder"
 """
 _RESTORE = """[ -d "$folder" ] || exit 0; n=0
 for path; do
-  if [ ! -e "$folder/$n" ]; then rm -f "$path"
+  if [ -z "$path" ]; then :
+  elif [ ! -e "$folder/$n" ]; then rm -f "$path"
   elif ! cmp -s "$folder/$n" "$path" || [ "$(stat -c %a%U "$folder/$n")" != "$(stat -Lc %a%U "$path")" ]; then
     path=$(readlink -m "$path"); cp -a --remove-destination "$folder/$n" "$path.hsmctl"; mv -fT "$path.hsmctl" "$path"
   fi

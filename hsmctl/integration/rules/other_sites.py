@@ -97,7 +97,7 @@ class OtherSites:
         for each in (each for each in self.listens if each.site and each.on(port) and not self._beside):
             # The packages open 443 for virtual hosts; without one, nothing there speaks TLS.
             if overlap(each.address, self._address) and (each.tls or port != 443):
-                yield bad(TOPIC, f"{name} takes port {port} from the main server ({each})", self._moving(each))
+                yield bad(TOPIC, f"{name} takes port {port} from the main server ({each})", self._elsewhere(""))
         for each in (*self.listeners, *self.listens):
             if each.ports is None or (each in self._beside and any("${" in name for name in each.names)):
                 says = f"{each} takes its port or name from a variable whose value hsmctl does not know"
@@ -149,7 +149,8 @@ class OtherSites:
         ):
             says = f"{self.one.name} replaces the site in {later[0]} as the default site of port {port}"
             fix = f"have Apache read {printable(later[0].file)} before {site_path(self.one)}, by its name or Include"
-            yield bad(TOPIC, says, f"add default_server to the listen line in {later[0]}" if nginx else fix)
+            fix = f"add default_server to the listen line in {later[0]}" if nginx else fix
+            yield bad(TOPIC, says, f"{fix}, and reload {self.one.unit}")
 
     def _is_held(self) -> bool:
         """Whether a socket is open that no line explains. HAProxy would share it, and other servers would not start."""
@@ -168,10 +169,10 @@ class OtherSites:
     def _moving(self, other: Listener) -> str:
         """How the other site gets the keys, while the site of hsmctl stays out of its way."""
         one, file = self.one, printable(other.file)
-        if one.product is Product.NGINX and other.site:
+        if one.product is Product.NGINX and other.site and other.tls:
             lines = "ssl_certificate, ssl_certificate_key, ssl_protocols and ssl_ciphers"
             edit = f"replace {lines} in {file} by 'include {one.path('tls.conf')};' and reload {one.unit}"
-        elif one.product is Product.APACHE:
+        elif one.product is Product.APACHE and other.tls:
             lines = "SSLCertificateFile, SSLCertificateKeyFile and SSLCertificateChainFile"
             edit = f"replace {lines} in {file} by 'Include {one.path('tls.conf')}' and reload {one.unit}"
         elif one.product is Product.HAPROXY:
