@@ -18,12 +18,34 @@ os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated 
 for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
     os.environ.pop(name, None)  # the caller's choices are not those of the tests
 
-SLOW = ("recorded/", "lab/", "test_packaging", "aws/", "host/", "token/", "screens/", "cluster/", "key/", "net/")
+LONGEST = ("recorded/", "lab/", "test_packaging", "aws/", "host/", "token/", "screens/", "cluster/", "key/", "net/")
 
 
-def pytest_collection_modifyitems(items):
-    """Begin with the slow tests, so that all processes end at about the same time."""
-    items.sort(key=lambda item: [not item.nodeid.startswith(f"tests/{start}") for start in SLOW])
+def pytest_addoption(parser):
+    parser.addoption("--scale", type=float, default=1.0, help="Multiply the repetitions of slow tests. Default: 1.")
+    parser.addoption("--seed", type=int, default=0, help="Set the first random seed of slow tests. Default: 0.")
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "slow: a long scenario; runs only if -m names this marker")
+
+
+def pytest_collection_modifyitems(config, items):
+    """Leave out the tests marked slow unless -m names them. Begin with the longest, so all processes end together."""
+    if "slow" not in config.option.markexpr:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("slow")])
+        items[:] = [item for item in items if not item.get_closest_marker("slow")]
+    items.sort(key=lambda item: [not item.nodeid.startswith(f"tests/{start}") for start in LONGEST])
+
+
+@pytest.fixture
+def scale(pytestconfig):
+    return pytestconfig.getoption("scale")
+
+
+@pytest.fixture
+def seed(pytestconfig):
+    return pytestconfig.getoption("seed")
 
 
 def pytest_collection_finish():

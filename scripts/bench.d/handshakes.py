@@ -7,7 +7,6 @@ Beside it stands the time of a signature alone, in SoftHSM and in OpenSSL.
 """
 
 import os
-import runpy
 import socket
 import ssl
 import statistics
@@ -15,31 +14,41 @@ import sys
 import time
 from pathlib import Path
 
-SCRIPTS = Path(__file__).resolve().parents[1]
-WORK = runpy.run_path(str(SCRIPTS / "keys-at-work"))
-hsmctl, shell = WORK["hsmctl"], WORK["shell"]
+from measuring import ROOT
+
+sys.path += [str(ROOT / "tests"), str(ROOT / "tests" / "support")]
+from forked_runs import hsmctl, shell
+from slow.scratch_host import PROGRAM, lab_with_ca, libraries
+
 KEYS = {"rsa": ("rsa:2048", "rsa2048"), "ec": ("ec -pkeyopt ec_paramgen_curve:P-256", "ecdsap256")}
 WITH_FILE = """pid /run/file.pid; events {} http { server { listen 127.0.0.1:9443 ssl; ssl_protocols TLSv1.3;
-ssl_ecdh_curve X25519; ssl_certificate /run/work/file.crt; ssl_certificate_key /run/work/file.key; } }"""
+ssl_ecdh_curve X25519; ssl_certificate /run/file.crt; ssl_certificate_key /run/file.key; } }"""
 ROUNDS, COUNT = 5, 200
 
 
 def main() -> None:
     if "SCRATCH_HOST" not in os.environ:
-        os.execv(SCRIPTS / "scratch-host", ["scratch-host", sys.executable, "-u", *sys.argv])  # noqa: S606
-    WORK["prepare"](*sys.argv[1:2])
+        provider = {"PKCS11_PROVIDER": os.path.realpath(sys.argv[1])} if sys.argv[1:] else {}
+        os.execve(PROGRAM, [PROGRAM, sys.executable, "-u", __file__], os.environ | provider | {"TMPDIR": "/run"})  # noqa: S606
+    with lab_with_ca():
+        measure()
+
+
+def measure() -> None:
     shell("sed -i 's/^worker_processes auto/worker_processes 1/' /etc/nginx/nginx.conf")
-    Path("file.conf").write_text(WITH_FILE)
+    Path("/run/file.conf").write_text(WITH_FILE)
     # Both servers agree on the same group, whatever the system's OpenSSL prefers.
     Path("/etc/nginx/conf.d/group.conf").write_text("ssl_ecdh_curve X25519;")
     for kind, (new_key, speed) in KEYS.items():
-        shell(f"openssl req -x509 -newkey {new_key} -nodes -subj /CN=localhost -keyout file.key -out file.crt")
-        shell("nginx -c /run/work/file.conf 2>/dev/null")
-        for library in WORK["libraries"]():
+        shell(
+            f"openssl req -x509 -newkey {new_key} -nodes -subj /CN=localhost -keyout /run/file.key -out /run/file.crt"
+        )
+        shell("nginx -c /run/file.conf 2>/dev/null")
+        for library in libraries():
             compare(kind, library)
-        in_openssl = 1e3 / float(shell(f"openssl speed -mr -seconds 1 {speed}").split(":")[-2])
+        in_openssl = 1e3 / float(shell(f"openssl speed -mr -seconds 1 {speed}").stdout.split(":")[-2])
         print(f"{kind}: a signature takes {in_softhsm(kind) * 1e3:.2f} ms in SoftHSM, {in_openssl:.2f} ms in OpenSSL")
-        shell("nginx -c /run/work/file.conf -s stop")
+        shell("nginx -c /run/file.conf -s stop")
 
 
 def compare(kind: str, library: str) -> None:
@@ -53,7 +62,7 @@ def compare(kind: str, library: str) -> None:
 
 def handshake(server: str, port: int) -> float:
     """Processor seconds of the worker for one handshake."""
-    worker = Path("/proc") / shell(f"pgrep -n -P $(cat /run/{server}.pid)").strip() / "schedstat"
+    worker = Path("/proc") / shell(f"pgrep -n -P $(cat /run/{server}.pid)").stdout.strip() / "schedstat"
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
     client.set_ecdh_curve("X25519")

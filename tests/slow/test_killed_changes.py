@@ -1,39 +1,25 @@
-#!/usr/bin/env python3
-"""Kills changes in a lab with kill -9, and their resumes too, then checks that each happened exactly once.
-
-    scripts/change-kills [KILLS [SEED [AREA...]]]      default: rounds over all areas until 200 kills, seed 0
-
-Areas: keys access policies kms hsms backups clusters; under scripts/scratch-host also integrations.
+"""Changes are killed with SIGKILL, and so are their resumes; each must happen exactly once.
 
 A process dies right before or after a record of the journal, or up to 0.2 s later. A purchase that was killed before
-its request waits 90 s when it is resumed. scripts/copy-kills does the same for `key copy`.
+its request waits 90 s when it is resumed. --seed chooses other moments, and --scale adds rounds.
 """
 
 from __future__ import annotations
 
 import json
-import os
-import re
-import signal
-import subprocess
-import sys
-import threading
-from collections.abc import Iterator
+import math
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "tests" / "support")]
+import pytest
+from forked_runs import ANY, CLIENT, KILLED, Operator, data, hsmctl, own_lab, require, shell
+from slow.interruptions import around_journal_records, die
+from slow.scratch_host import on_scratch_host
 
-from forked_runs import Ended, answer, forked, own_lab  # noqa: E402 - the path must be set first
-
-from hsmctl.app import Hsmctl  # noqa: E402
-from hsmctl.base.secret import Secret  # noqa: E402
-from hsmctl.base.settings import Settings  # noqa: E402
-from hsmctl.lab_client.io.lab_program import LabProgram  # noqa: E402
-
+pytestmark = pytest.mark.slow
 Change = tuple[str, str, str]
 """A command line; a command that shows its result; a JMESPath expression that must then be true."""
 UNEQUAL = "--allow-unequal test"
@@ -43,12 +29,12 @@ def hsms(cluster: str) -> Iterator[Change]:
     def active(number: int) -> tuple[str, str]:
         return "cluster list", f"[0].[hsms_active, hsms_total] == `[{number}, {number}]`"
 
-    def spare() -> str:
-        return answer("hsm list", "[?zone == 'us-east-1a'] | [0].hsm_id")
+    def deletable() -> str:
+        return data("hsm list", "[?zone == 'us-east-1a'] | [0].hsm_id")
 
     yield "hsm add --zone us-east-1a", *active(3)
-    yield f"hsm replace {spare()} {UNEQUAL}", *active(3)
-    yield f"hsm remove {spare()} {UNEQUAL}", *active(2)
+    yield f"hsm replace {deletable()} {UNEQUAL}", *active(3)
+    yield f"hsm remove {deletable()} {UNEQUAL}", *active(2)
     yield f"cluster scale {cluster} --to 3", *active(3)
     yield f"cluster scale {cluster} --to 2 {UNEQUAL}", *active(2)
 
@@ -62,16 +48,13 @@ def clusters(cluster: str) -> Iterator[Change]:
     yield "cluster create --tag Name=next", "cluster list", "length(@) == `2`"
     yield "hsm add next --zone us-east-1a", "hsm list next", "length(@) == `1`"
     yield "cluster init run next", "cluster list", "[?name == 'next'].state == ['initialized']"
-    tool, new = "lab/client/opt/cloudhsm/bin/configure-cli", answer("cluster show next", "cluster_id")
-    subprocess.run(
-        [tool, "add-cluster", "--cluster-id", new], check=True, env=os.environ | LabProgram(Path("lab")).status().env
-    )
+    shell(f"{CLIENT}/bin/configure-cli add-cluster --cluster-id {data('cluster show next', 'cluster_id')}")
     sinks = "--sink file:first.txt --second-sink file:second.txt"
     yield f"cluster activate next {sinks}", "user list next", "length(users[?role == 'admin' && !troubles]) == `2`"
 
 
 def backups(_: str) -> Iterator[Change]:
-    name = answer("backup list", "[?state == 'ready'] | [-1].backup_id")
+    name = data("backup list", "[?state == 'ready'] | [-1].backup_id")
     one = f"[?backup_id == '{name}']"
     yield f"backup copy {name} --to eu-west-1", "backup list --region eu-west-1", "length(@) == `1`"
     yield f"backup retain {name}", "backup list", f"{one}.never_expires == `[true]`"
@@ -90,13 +73,13 @@ def keys(cluster: str) -> Iterator[Change]:
     def may(what: str) -> str:
         return f"contains(keys[?label == 'old'].attributes[], '{what}')"
 
-    before = answer("key list", "length(keys)")
-    answer("key generate AES --label first --for data")
+    before = data("key list", "length(keys)")
+    hsmctl("key generate AES --label first --for data")
     yield "key rename first old", *has("old", before)
     yield "key set old derive=true", "key list", may("derive")
-    answer(f"lab fault inject key-attribute --key old --hsm {answer('hsm list', '[0].hsm_id')}")
+    hsmctl(f"lab fault inject key-attribute --key old --hsm {data('hsm list', '[0].hsm_id')}")
     yield "sync repair old --set extractable=false", "sync check", "verdict == 'no difference seen'"
-    confirmed(f"sync hold release {cluster} --reason repaired", 0, 0)
+    hsmctl(f"sync hold release {cluster} --reason repaired", operator=operator())
     yield "key disable old", "key list", f"!{may('encrypt')}"
     yield "key enable old", "key list", may("encrypt")
     yield "key rotate old --label new --disable-old", *has("new", before + 1)
@@ -108,8 +91,8 @@ def access(_: str) -> Iterator[Change]:
         return "user list", f"length(users[?name == 'alice' && !troubles && {condition}]) == `1`"
 
     def inject(fault: str) -> None:
-        answer("lab fault clear --all")
-        answer(f"lab fault inject {fault} --user alice --hsm {answer('hsm list', '[0].hsm_id')}")
+        hsmctl("lab fault clear --all")
+        hsmctl(f"lab fault inject {fault} --user alice --hsm {data('hsm list', '[0].hsm_id')}")
 
     make_certificate("ca")
     yield "user create alice --role admin", *alice()
@@ -125,17 +108,18 @@ def access(_: str) -> Iterator[Change]:
     yield "user mfa remove alice", *alice("!mfa")
     yield "user delete alice", "user list", "!(users[?name == 'alice'])"
     yield "mtls register ca.pem", "mtls status", "anchors[].coverage == ['full']"
-    yield f"mtls deregister {answer('mtls status', 'anchors[0].reference')}", "mtls status", "!anchors"
+    yield f"mtls deregister {data('mtls status', 'anchors[0].reference')}", "mtls status", "!anchors"
     for fault, verb in (("client-ca", "install-ca"), ("client-stale", "configure"), ("client-ca", "fix")):
-        answer("lab fault clear --all")
-        answer(f"lab fault inject {fault}")
+        hsmctl("lab fault clear --all")
+        hsmctl(f"lab fault inject {fault}")
         yield f"client {verb} app1", "client check app1", "!(findings[?level == 'bad'])"
 
 
 def make_certificate(name: str, issuer: str = "") -> None:
-    line = f"openssl req -x509 -days 700 -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem"
-    signing = ["-CA", f"{issuer}.pem", "-CAkey", f"{issuer}.key"] if issuer else []
-    subprocess.run([*line.split(), *signing], check=True, capture_output=True)
+    require("openssl", "openssl")
+    signing = f"-CA {issuer}.pem -CAkey {issuer}.key" if issuer else ""
+    files = f"-keyout {name}.key -out {name}.pem"
+    shell(f"openssl req -x509 -days 700 -newkey rsa:2048 -nodes -subj /CN={name} {files} {signing}")
 
 
 def policies(_: str) -> Iterator[Change]:
@@ -148,7 +132,7 @@ def policies(_: str) -> Iterator[Change]:
     for verb, level in (("enforce --allow-sources test", "cluster"), ("release", "none")):
         yield f"mtls {verb}", "mtls status", "connected == `2`"
         levels = [json.loads(path.read_text())["enforcement"] for path in Path("lab/nodes").glob("*/policy.json")]
-        assert levels == [level, level], levels  # noqa: S101
+        assert levels == [level, level], levels
     for number, name in enumerate(("admin", "ann", "ben"), 1):
         make_certificate(name)
         if number > 1:
@@ -176,82 +160,72 @@ def kms(_: str) -> Iterator[Change]:
     yield "kms key delete one --allow-recent-use test", *key("PendingDeletion")
     yield "kms key undelete one", *key("Disabled")
     yield "kms key enable one", *key("Enabled")
-    answer("key generate AES --label new --extractable")
+    hsmctl("key generate AES --label new --extractable")
     yield "kms key import --from new --alias two --expires 30d", *key("Enabled", "Enabled")
 
 
 def integrations(_: str) -> Iterator[Change]:
     site = "--product nginx --host app1 --server-name a.test --listen 127.0.0.1:8443 --generate ec --self-signed"
     yield f"integration apply web {site}", "integration list", "[].name == ['web']"
-    assert forked("integration check web").code == 0  # noqa: S101
+    hsmctl("integration check web")
     yield "integration remove web", "integration list", "length(@) == `0`"
 
 
-AREAS = {each.__name__: each for each in (keys, access, policies, kms, hsms, backups, clusters)}
-if os.environ.get("SCRATCH_HOST"):
-    AREAS["integrations"] = integrations
-MADE = {"keys": ["new"], "kms": ["new"], "integrations": ["web-ec", "web-ec"]}
+@pytest.mark.parametrize("area", [keys, access, policies, kms, hsms, backups, clusters])
+def test_each_change_happens_once(area: Callable[[str], Iterator[Change]], scale: float, seed: int) -> None:
+    for number in range(math.ceil(scale)):
+        one_round(area, Random(seed + number))
+
+
+@on_scratch_host
+def test_an_integration_is_applied_and_removed_once(seed: int) -> None:
+    require("nginx", "nginx libengine-pkcs11-openssl")
+    one_round(integrations, Random(seed))
+
+
+MADE = {keys: ["new"], kms: ["new"], integrations: ["web-ec", "web-ec"]}
 """The labels of the keys that an area leaves on each HSM."""
 
 
-def mortal(moment: int, delay: float, settings: Settings, _: object) -> Hsmctl:
-    """A façade whose process dies at this moment; there are two for each record. 0 is never."""
-    facade = Hsmctl(settings, lambda _: Secret(Path("lab/secrets/admin").read_text().strip()))
-    append, moments = facade.journal.append, count(1)
-
-    def passes() -> None:
-        if next(moments) == moment:
-            die = partial(os.kill, os.getpid(), signal.SIGKILL)
-            threading.Timer(delay, die).start() if delay else die()
-
-    facade.journal.append = lambda *record: (passes(), append(*record), passes())
-    return facade
-
-
-def confirmed(line: str, moment: int, delay: float) -> Ended:
-    connect = partial(mortal, moment, delay)
-    ended = forked(line, connect)
-    asked = re.search(r"--confirm \S+", ended.err) if ended.code == 2 else None
-    return forked(f"{line} {asked[0]}", connect) if asked else ended
+def one_round(area: Callable[[str], Iterator[Change]], chance: Random) -> None:
+    """Carry out and check each change of an area, in a new lab."""
+    with own_lab("--hsms 2 --zones 2 --seed-keys 3"):
+        cluster, seeded = data("cluster list", "[0].cluster_id"), data("key list", "keys[].label")
+        kills = 0
+        for line, shows, expected in area(cluster):
+            kills += carry_out(line, chance)
+            assert data(shows, expected, ANY) is True, f"{line}: {data(shows, codes=ANY)}"
+        for hsm in data(f"hsm list {cluster}", "[].hsm_id"):
+            kept = data(f"key list --cluster {cluster} --on {hsm}", "keys[].label")
+            assert sorted(kept) == sorted([*seeded, *MADE.get(area, ())]), hsm
+        assert kills
+        print(f"{kills} kills")  # noqa: T201
 
 
-def carry_out(line: str, chance: Random) -> tuple[int, str]:
-    """Run and resume a change until it ends; returns how often it was killed, and its error."""
+def carry_out(line: str, chance: Random) -> int:
+    """Run and resume a change until it ends; returns how often it was killed."""
     kills = 0
     while True:
         moment = chance.choice((2, 3, 4, 4, 5, 5, 6, 8, 9) if kills else (4, 5, 5, 5)) if kills < 4 else 0
-        ended = confirmed(line, moment, chance.uniform(0, 0.2) if kills and moment % 4 == 0 else 0)
-        if ended.code != -signal.SIGKILL:
-            return kills, ended.err if ended.code else ""
-        if not (interrupted := answer("operation list", "[0].operation_id")):
-            return kills + 1, ""
+        delay = chance.uniform(0, 0.2) if kills and moment % 4 == 0 else 0
+        if not hsmctl(line, (0, KILLED), operator=operator(), prepare=partial(die_at, moment, delay)).code:
+            return kills
+        if not (interrupted := data("operation list", "[0].operation_id", ANY)):
+            return kills + 1
         kills, line = kills + 1, f"operation resume {interrupted}"
 
 
-def one_round(area: str, chance: Random) -> Iterator[tuple[int, bool]]:
-    """For each change of an area, in a new lab: how often it was killed, and whether its result is right."""
-    with own_lab():
-        cluster, seeded = answer("cluster list", "[0].cluster_id"), answer("key list", "keys[].label")
-        for line, shows, expected in AREAS[area](cluster):
-            kills, error = carry_out(line, chance)
-            right = not error and answer(shows, expected) is True
-            print(f"{line}: killed {kills} times,", "right" if right else f"WRONG\n{error or answer(shows)}")
-            for left in answer("operation list", "[].operation_id") if error else ():
-                answer(f"operation abandon {left} --reason test")
-            yield kills, right
-        for hsm in answer(f"hsm list {cluster}", "[].hsm_id"):
-            kept = answer(f"key list --cluster {cluster} --on {hsm}", "keys[].label")
-            assert sorted(kept) == sorted([*seeded, *MADE.get(area, ())]), f"{hsm} has {kept}"  # noqa: S101
+def die_at(moment: int, delay: float) -> None:
+    """Die at this moment; there are two for each record. 0 is never."""
+    moments = count(1)
+
+    def passes(_: dict) -> None:
+        if next(moments) == moment:
+            die(delay)
+
+    around_journal_records(passes, passes)
 
 
-def main(wanted: str = "200", seed: str = "0", *areas: str) -> int:
-    chance, results = Random(int(seed)), list[tuple[int, bool]]()  # noqa: S311
-    while (kills := sum(kills for kills, _ in results)) < int(wanted):
-        results += [each for area in areas or AREAS for each in one_round(area, chance)]
-    wrong = sum(not right for _, right in results)
-    print(f"{kills} kills in {len(results)} changes, {wrong} wrong")
-    return int(wrong > 0)
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+def operator() -> Operator:
+    """Confirms everything, and gives every user the password of the lab's admin."""
+    return Operator({"": Path("lab/secrets/admin").read_text().strip()}, confirms=True)

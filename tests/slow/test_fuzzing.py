@@ -1,0 +1,29 @@
+"""hsmctl's own parsers with inputs that libFuzzer chooses by coverage, a minute for each."""
+
+from __future__ import annotations
+
+import math
+import re
+import shlex
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+from forked_runs import ANY, shell
+from parsers import PARSERS
+
+pytestmark = pytest.mark.slow
+FUZZER = Path(__file__).with_name("fuzzer.py")
+
+
+@pytest.mark.parametrize("name", PARSERS)
+def test_no_input_breaks_a_parser(name: str, scale: float, pytestconfig: pytest.Config) -> None:
+    assert find_spec("atheris"), "atheris is missing: .venv/bin/pip install -e '.[fuzz]'"
+    folder, seconds = pytestconfig.rootpath / "build" / "fuzz" / name, math.ceil(60 * scale)
+    command = shlex.join([sys.executable, str(FUZZER), name, str(seconds), str(folder)])
+    ended = shell(command, ANY, seconds=seconds + 300)
+    assert ended.returncode == 0, ended.stderr[-3000:]
+    assert sorted((folder / "findings").iterdir()) == []
+    inputs, edges = re.findall(r"^#(\d+)\s.*cov: (\d+)", ended.stderr, re.MULTILINE)[-1]
+    print(f"{name}: {int(inputs):,} inputs, {edges} edges")  # noqa: T201

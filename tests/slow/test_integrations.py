@@ -1,0 +1,245 @@
+"""Real servers with keys of the lab: set up by one plan over SSH, broken on purpose, repaired, and removed.
+
+Each test runs as root on a scratch host, with init scripts or with systemd.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import time
+from collections.abc import Iterator
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+from forked_runs import CLIENT, data, hsmctl, require, shell
+from slow.scratch_host import lab_with_ca, libraries, on_scratch_host, succeeds
+
+pytestmark = pytest.mark.slow
+WEB = "/etc/hsmctl/integrations/web"
+CA = "--ca-key ca --ca-cert ca.pem"
+SITE = f"--server-name localhost --listen 127.0.0.1:8443 --generate rsa --generate ec {CA}"
+CURL = "curl -sSf -m 20 --cacert root.pem https://localhost:8443/"
+CLIENTS = ("--tlsv1.3", "--tls-max 1.2 --ciphers ECDHE+aRSA", "--tls-max 1.2 --ciphers ECDHE+aECDSA")
+WITHOUT_ENVIRONMENT = "rm -rf /etc/systemd/system/nginx.service.d; sed -i /environment/d /etc/default/nginx"
+RESTART = "systemctl daemon-reload; systemctl reset-failed; service {} restart"
+RELOADED_ONLY = (
+    f"cp -a /etc/nginx /run/kept; rm /etc/nginx/conf.d/zz-*; sed -i /ssl_engine/d /etc/nginx/nginx.conf; "
+    f"{RESTART.format('nginx')}; cp -a /run/kept/. /etc/nginx"
+)
+FAILURES = (
+    ("the service does not get the variables", WITHOUT_ENVIRONMENT, "environment", "without the variables"),
+    (
+        "NGINX hides them from its workers",
+        "sed -i '/^env SOFTHSM/d' /etc/nginx/nginx.conf",
+        "configuration",
+        "from its workers",
+    ),
+    ("OpenSSL does not know the module", f"sed -i /MODULE_PATH/d {WEB}/openssl.cnf", "OpenSSL", "does not load"),
+    (
+        "the engine is not switched on",
+        "sed -i /ssl_engine/d /etc/nginx/nginx.conf",
+        "configuration",
+        "through the engine",
+    ),
+    ("the workers cannot open the token", "chown -R root /var/lib/hsmctl/web", "access", "www-data cannot open"),
+    ("the PIN lacks the user's name", f"sed -i s/^ops_cu:// {WEB}/pin", "PIN", "is not the PIN"),
+    ("the certificate is another key's", f"cp root.pem {WEB}/ec.crt", "certificate", "another key"),
+    ("the server was not restarted", RELOADED_ONLY, "service", "needs a restart"),
+    ("everybody can read the PIN", f"chmod 644 {WEB}/pin", "rights", "other users can read"),
+)
+"""What is wrong, how that is made, and the check and words that must name it. `integration apply` must repair each."""
+PACKAGES = {
+    "nginx": ("nginx", "nginx libengine-pkcs11-openssl"),
+    "apache": ("apache2", "apache2 libengine-pkcs11-openssl"),
+    "haproxy": ("haproxy", "haproxy"),
+    "tomcat": ("/usr/share/tomcat10/bin/catalina.sh", "tomcat10"),
+}
+"""A program of each product, and Debian's packages for it."""
+SERVERS = [
+    *((product, library) for product in ("nginx", "apache") for library in ("pkcs11-engine", "pkcs11-provider")),
+    ("haproxy", "pkcs11-provider"),
+]
+either_init = pytest.mark.parametrize("init", ["sysv", "systemd"])
+
+
+@pytest.fixture(autouse=True)
+def _lab() -> Iterator[None]:
+    require("curl", "curl")
+    with lab_with_ca() if "SCRATCH_HOST" in os.environ else nullcontext():
+        yield
+
+
+@pytest.mark.parametrize(
+    ("product", "library", "init"),
+    [*((*server, init) for server in SERVERS for init in ("sysv", "systemd")), ("tomcat", "sunpkcs11", "systemd")],
+)
+@on_scratch_host
+def test_a_server_is_set_up_renewed_and_removed(product: str, library: str, init: str) -> None:
+    require(*PACKAGES[product])
+    missing = "apt-get install pkcs11-provider (Debian 13), or set PKCS11_PROVIDER to its pkcs11.so"
+    assert library in (*libraries(), "sunpkcs11"), f"{library} is missing: {missing}"
+    bare = files()
+    upstream = "" if product == "tomcat" else "--upstream 127.0.0.1:8000"
+    hsmctl(f"integration apply web --product {product} --library {library} {SITE} {upstream}")
+    check_healthy("after the set-up")
+    hsmctl(f"integration apply web {CA}")
+    check_healthy("with renewed certificates")
+    hsmctl(f"key generate EC --size P-384 --label {product}-{library} --for tls")
+    hsmctl(f"integration apply web --key web-rsa --key {product}-{library} {CA}")
+    check_healthy("with a key made later")
+    if product == "haproxy":
+        chroot = f"sed -i 's/^# hsmctl.*disabled: //' /etc/haproxy/haproxy.cfg; {RESTART.format(product)}"
+        provoke("HAProxy runs in a chroot", chroot, "chroot", "in a chroot")
+    remove("web")
+    assert files() == bare
+    assert not succeeds(CURL)
+
+
+@either_init
+@on_scratch_host
+def test_apache_on_port_443(init: str) -> None:
+    """Apache listens on 443 by itself only if mod_ssl is enabled."""
+    require(*PACKAGES["apache"])
+    for switch in ("a2enmod", "a2dismod"):
+        shell(f"{switch} ssl")
+        hsmctl(f"integration apply web --product apache --server-name localhost --generate ec {CA}")
+        assert succeeds(CURL.replace(":8443", "")), f"apache on port 443 after {switch} ssl"
+        remove("web")
+
+
+@either_init
+@on_scratch_host
+def test_each_failure_is_named_and_repaired(init: str) -> None:
+    require(*PACKAGES["nginx"])
+    hsmctl(f"integration apply web --product nginx --library pkcs11-engine {SITE}")
+    for failure in FAILURES:
+        provoke(*failure)
+    shell("sed -i 's/^worker_processes auto/worker_processes 1000/' /etc/nginx/nginx.conf")
+    check_named("workers", "1,001")
+    shell("sed -i 's/^worker_processes 1000/worker_processes auto/' /etc/nginx/nginx.conf")
+    shell("openssl genrsa -out /etc/ssl/private/old.key 2048")
+    hsmctl("key import /etc/ssl/private/old.key --label imported --for tls")
+    hsmctl(f"integration apply web --key imported {CA}")
+    check_named("key file", "/etc/ssl/private/old.key")
+    hsmctl("key disable imported", says="integration web on app1")
+    check_named("key attributes", "may not sign")
+    remove("web")
+
+
+def provoke(what: str, command: str, check: str, words: str) -> None:
+    succeeds(command)
+    check_named(check, words)
+    hsmctl("integration apply web")
+    check_healthy(f"repaired: {what}")
+
+
+@either_init
+@on_scratch_host
+def test_a_server_that_fails_is_rolled_back(init: str) -> None:
+    require(*PACKAGES["nginx"])
+    shell("service nginx start")
+    for what, options in (("fails its test", "--upstream no.invalid:80"), ("cannot start", "--listen 127.0.0.1:8000")):
+        bare = files()
+        hsmctl(f"integration apply web --product nginx {SITE} {options}", [5])
+        assert files() == bare, what
+        assert succeeds("curl -sf 127.0.0.1"), what
+    shell("service nginx stop")
+
+
+@either_init
+@on_scratch_host
+def test_a_crypto_user_of_its_own(init: str) -> None:
+    """A crypto user for the service alone, whose password has every character that needs quoting; a CA outside."""
+    password = "a\"b'c$d`e\\f #%g;"
+    shell(f"umask 077; printf %s {shlex.quote(password)} > password")
+    admin = Path("lab/secrets/admin").read_text()
+    cli = f"CLOUDHSM_ROLE=admin CLOUDHSM_PIN=admin:{admin} {CLIENT}/bin/cloudhsm-cli"
+    shell(f'{cli} user create --username www --role crypto-user --password "$(cat password)"')
+    product = "tomcat" if init == "systemd" else "apache"
+    require(*PACKAGES[product])
+    apply = f"integration apply web --product {product} {SITE.removesuffix(CA)}"
+    apply += " --crypto-user www --password-file password"
+    hsmctl(f"{apply} --csr-out requests")
+    for kind in ("rsa", "ec"):
+        hsmctl(f"key issue ca requests/web-{kind}.csr --ca-cert ca.pem --out {kind}.pem")
+    hsmctl(f"{apply} --cert ca.pem --cert ec.pem --cert rsa.pem")
+    check_healthy(f"{product} with a crypto user of its own, and certificates from files")
+    assert not succeeds("grep -rqsFf password state .local /var/log /proc/*/cmdline"), "the password was found"
+    remove("web")
+
+
+@on_scratch_host
+def test_jarsigner() -> None:
+    require("jarsigner", "default-jdk")
+    bare = files()
+    hsmctl("integration apply web --product java --user nobody --generate rsa --generate ec --self-signed")
+    for key in ("web-rsa", "web-ec"):
+        shell("mkdir -p -m 777 /run/jars; jar cf /run/jars/a.jar site; chown nobody /run/jars/a.jar")
+        shell(f"runuser -u nobody -- {WEB}/jarsigner /run/jars/a.jar {key}")
+        assert "jar verified" in shell("jarsigner -verify /run/jars/a.jar").stdout, f"jarsigner signs with {key}"
+    assert not succeeds(f"runuser -u daemon -- {WEB}/keytool -list")
+    assert problems() == []
+    remove("web")
+    assert files() == bare
+
+
+@on_scratch_host
+def test_pkcs11_tool() -> None:
+    require("pkcs11-tool", "opensc")
+    hsmctl("integration apply web --product pkcs11 --user nobody --generate rsa")
+    hsmctl("key generate RSA --label later --id 77 --for sign")
+    tool = "PIN=$(cat $PKCS11_PIN_FILE) pkcs11-tool --module $PKCS11_MODULE --pin env:PIN -s -m SHA256-RSA-PKCS --id 77"
+    shell(f"runuser -u nobody -- {WEB}/run sh -c '{tool}' < root.pem > signature")
+    hsmctl("key export later --out later.pem")
+    shell("openssl dgst -sha256 -verify later.pem -signature signature root.pem")
+    assert problems() == []
+    remove("web")
+
+
+@on_scratch_host
+def test_oracle() -> None:
+    """Only the folders of a database, and a key with the label that it would give."""
+    shell("useradd oracle; mkdir -p /opt/db/lib /opt/db/network/admin; touch /opt/db/lib/libclntsh.so.19.1")
+    shell("echo ORCL:/opt/db:Y > /etc/oratab")
+    bare = files()
+    hsmctl("integration apply tde --product oracle")
+    check_named("master key", "administer key management", field="fix")
+    hsmctl("key generate AES --label ORACLE.TDE.HSM.MK.06AB")
+    check_named("backup", "backup")
+    time.sleep(1)
+    hsmctl("hsm add")
+    assert problems() == [], "oracle: it is on every HSM and in a backup"
+    hsmctl("key delete ORACLE.TDE.HSM.MK.06AB --dry-run", [5], "never be decrypted")
+    remove("tde")
+    assert files() == bare
+
+
+def files() -> list[str]:
+    """Every path that an integration could touch, with owner, mode and digest. Tomcat makes Catalina/ itself."""
+    paths = "/etc/hsmctl /etc/nginx /etc/apache2 /etc/haproxy /etc/tomcat10 /etc/default /etc/systemd"
+    find = f"find {paths} /etc/ssl/openssl.cnf /var/lib/hsmctl /opt/oracle /opt/db"
+    find += " -name Catalina -prune -o -printf '%p %u:%g %m\\n'"
+    return shell(f"{find} -type f -exec sha256sum {{}} + | sort").stdout.splitlines()
+
+
+def problems() -> list[dict[str, str]]:
+    (checked,) = data("integration check", codes=(0, 1, 6))
+    return [each for each in checked["findings"] if each["level"] != "ok"]
+
+
+def check_healthy(when: str) -> None:
+    """The server answers with TLS 1.3, with RSA and with EC, and the check finds nothing."""
+    for client in CLIENTS:
+        assert succeeds(f"{CURL} {client}"), f"{when}: curl {client}"
+    assert problems() == [], when
+
+
+def check_named(check: str, words: str, field: str = "says") -> None:
+    found = problems()
+    assert any(each["what"] == check and words in each[field] and each["fix"] for each in found), found
+
+
+def remove(name: str) -> None:
+    hsmctl(f"integration remove {name} --confirm p1-{name}")
