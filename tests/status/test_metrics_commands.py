@@ -69,6 +69,27 @@ def test_systemd_accepts_the_units(words: tuple[str, ...], tmp_path: Path, monke
         assert "hsmctl-metrics" not in judged.stderr
 
 
+@pytest.mark.parametrize(
+    ("folder", "in_command", "in_setting"),
+    [
+        ("/srv/a b ; c", '"/srv/a b ; c/x.prom"', '"/srv/a b ; c"'),
+        ("/srv/%h", "/srv/%%h/x.prom", "/srv/%%h"),
+        ("/srv/${HOME}", '"/srv/$${HOME}/x.prom"', '"/srv/${HOME}"'),
+        ("/srv/a'\"\\", r'''"/srv/a'\"\\/x.prom"''', r'''"/srv/a'\"\\"'''),
+    ],
+)
+def test_a_path_stays_text_in_a_unit(folder, in_command, in_setting, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "argv", ["/bin/true"])
+    lines = hsmctl(World(), "metrics", "unit", "--file", f"{folder}/x.prom").out.splitlines()
+    assert {f"ExecStart=/bin/true metrics write {in_command}", f"ReadWritePaths={in_setting}"} <= set(lines)
+
+
+@pytest.mark.parametrize("words", [("--file", "/a\nb/x.prom"), ("--file", "/a/../x.prom"), ("--user", "%u\\")])
+def test_what_a_unit_cannot_hold_is_refused(words: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "argv", ["/bin/true"])
+    assert hsmctl(World(), "metrics", "unit", *words).code == ExitCode.USAGE
+
+
 def test_a_service_of_its_own_user_needs_nothing_in_a_home_folder(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", ["/home/alice/.local/bin/hsmctl"])
     refused = hsmctl(World(), "metrics", "unit")

@@ -56,7 +56,9 @@ class MonitoringFile:
 @OUT
 def print_rules(session: Session, runbook: str | None, out: Path | None) -> int:
     """Print alert rules for Prometheus, each with a link to its runbook."""
-    if runbook is not None and not (re.fullmatch(r"https?://[^\s#{}]+", runbook) and runbook.isascii()):
+    if runbook is not None and not (
+        re.fullmatch(r"https?://[^\s#{}]+", runbook) and runbook.isascii() and runbook.isprintable()
+    ):
         raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
     return show_file(session, rules_file(runbook or OWN_RUNBOOK), out)
 

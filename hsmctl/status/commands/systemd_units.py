@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -101,19 +101,45 @@ def print_units(
     --serve: as a temporary user made by systemd), reads /etc/hsmctl/config.toml and uses the credentials of the
     machine's role; so does --user nobody. Options after -- are passed to `metrics serve` or `metrics write`.
     """
+    if not all(word.isprintable() for word in (str(file), user or "")):
+        raise UsageError("--file or --user", "it has a control character", "remove it")
     if not file.is_absolute():
         raise UsageError(f"--file {file}", "a service needs an absolute path", f"--file {_FILE}")
     if user in _WITHOUT_HOME:
         _check_readable(Path(sys.argv[0]), *([] if serve else [file]))
     words = [*_command_line(session, file, every, serve=serve), *options]
     _check_options(["serve", *options] if serve else ["write", str(file), *options])
-    if not all(word.isprintable() for word in (*words, user or "")):
+    if not all(word.isprintable() for word in words):
         raise UsageError("a name or an option", "it has a control character", "remove it")
-    wanted = UnitOptions(command=shlex.join(words), writes=None if serve else file, every=every, user=user)
+    _check_names(words[0], None if serve else file, user)
+    command = " ".join([_word(words[0]), *(_word(word.replace("$", "$$")) for word in words[1:])])
+    wanted = UnitOptions(command=command, writes=None if serve else file, every=every, user=user)
     units = (_service(wanted),) if serve else (_service(wanted), _timer(wanted))
     if out is not None:
         _write(out, units)
     return session.show_local(UNIT, units)
+
+
+def _word(text: str) -> str:
+    """One word of a setting, quoted as systemd.syntax(7) says; `%` would begin a specifier."""
+    if not re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
+        text = '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    return text.replace("%", "%%")
+
+
+def _check_names(program: str, file: Path | None, user: str | None) -> None:
+    """Refuse what systemd does not accept, however it is quoted.
+
+    Raises:
+        UsageError: the path of the program or the file, or the user's name, is such a text.
+    """
+    if re.search(r"""["'\\$]""", program):
+        why = "systemd cannot run a program with a quote, backslash or $ in its path"
+        raise UsageError(program, why, "install hsmctl in another folder")
+    if file and ".." in file.parts:
+        raise UsageError(f"--file {file}", "systemd accepts no .. in a path", f"--file {_FILE}")
+    if user is not None and not re.fullmatch(r"\w[\w.@-]*", user, re.ASCII):
+        raise UsageError(f"--user {user}", "it is not the name of a user", "--user monitoring")
 
 
 def _check_options(words: list[str]) -> None:
@@ -155,14 +181,14 @@ def _service(wanted: UnitOptions) -> UnitFile:
         "",
         "[Service]",
         "Type=simple" if wanted.writes is None else "Type=oneshot",
-        f"ExecStart={wanted.command.replace('%', '%%')}",
+        f"ExecStart={wanted.command}",
         *_user_settings(wanted),
         *(
             ["Restart=on-failure", "RestartSec=10s"]
             if wanted.writes is None
             else ["TimeoutStartSec=120", "SuccessExitStatus=3 6"]
         ),
-        *([] if wanted.writes is None else [f"ReadWritePaths={wanted.writes.parent}"]),
+        *([] if wanted.writes is None else [f"ReadWritePaths={_word(str(wanted.writes.parent))}"]),
         *_HARDENED.format(home="yes" if wanted.user in _WITHOUT_HOME else "read-only").splitlines(),
         *(["", "[Install]", "WantedBy=multi-user.target"] if wanted.writes is None else []),
     ]
