@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.aws.cluster import Cluster
+    from hsmctl.aws.cluster import Backup, Cluster
     from hsmctl.aws.session import CloudHsmPlane
     from hsmctl.change.holds import HoldService
-    from hsmctl.change.operations import Operations
+    from hsmctl.change.operations import Operations, Playbook
+    from hsmctl.change.rules.left_behind import LeftBehind
+    from hsmctl.change.rules.operation import Operation
     from hsmctl.cluster.region_listing import RegionSource
     from hsmctl.cluster.safety_checks import SafetyCheckService
     from hsmctl.host.ports import ClientHosts
@@ -24,8 +27,10 @@ if TYPE_CHECKING:
     from hsmctl.net.collect import NetCollectService
     from hsmctl.net.probe import ProbeService
     from hsmctl.status.ports import Exporter
+    from hsmctl.status.rules.unfinished import UnfinishedWork
     from hsmctl.status.status import StatusService
     from hsmctl.status.timeline import TimelineService
+    from hsmctl.status.unfinished import UnfinishedService
     from hsmctl.sync.cluster_check import EvidenceService
     from hsmctl.sync.ports import History
     from hsmctl.sync.replica_check import SyncService
@@ -62,12 +67,45 @@ class ReadingServices(Connection):
             certificate_checker=self.ports.certificate_checker,
             customer_ca=self._customer_ca,
             history=self.history,
-            operations=operations.all,
+            unfinished=self.unfinished,
             journal_losses=operations.lost,
-            busy=lambda operation: bool(operations.running_by(operation)),
             evidence=self.evidence,
             reach=reach(self.context, self.net) if any(entry.source for entry in self.context.clients) else None,
         )
+
+    @cached_property
+    def unfinished(self) -> UnfinishedService:
+        """Interrupted operations, and what drills left."""
+        from hsmctl.status.unfinished import UnfinishedService
+
+        return UnfinishedService(
+            context=self.context, plane=lambda: self.aws.plane, operations=self.operations, remains=self._remains
+        )
+
+    def _remains(self, operations: Sequence[Operation]) -> list[UnfinishedWork]:
+        """What the journal's drills left, as `recovery clean` finds it."""
+        from hsmctl.recovery.rules.drill_steps import leftovers
+        from hsmctl.status.rules.unfinished import of_remains
+
+        clusters = {each.cluster_id: each for each in self.aws.plane.clusters()}
+        return [
+            of_remains(each.cluster_id, each.drill, clusters.get(each.cluster_id), each.operation.updated_at)
+            for each in leftovers([*clusters.values()], self.aws.plane.backups(), operations)
+            if each.operation and not each.resume
+        ]
+
+    def left_behind(self, operation: Operation, playbook: Callable[[str], Playbook] | None) -> tuple[LeftBehind, ...]:
+        """What an operation leaves unless it is finished; with `playbook`, AWS is asked for unrecorded ids."""
+        from hsmctl.change.created import with_ids
+        from hsmctl.change.rules.left_behind import left_behind
+
+        with suppress(HsmctlError):  # a context without AWS
+            if playbook and operation.plan.account and operation.plan.region == self.aws.plane.region:
+                operation = with_ids(operation, partial(playbook, operation.plan.noun), self._copies, self.clock)
+        return left_behind(operation, self.context.price_per_hour, self.context.name)
+
+    def _copies(self, backup_id: str, region: str) -> Sequence[Backup]:
+        return self.ports.backups.copies(backup_id, region)
 
     def _customer_ca(self) -> str | None:
         """The customer CA's certificate; None where the context names none.

@@ -250,7 +250,7 @@ class SessionApp(App[None]):
         await survey.look()
         for cluster in survey.due_checks():
             self.check(cluster)
-        await survey.refresh_status(afresh=afresh)
+        await asyncio.gather(survey.refresh_status(afresh=afresh), survey.read_unfinished())
 
 
 def _split(names: str) -> tuple[str, ...]:

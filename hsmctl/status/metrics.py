@@ -9,7 +9,7 @@ from datetime import timedelta
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.ports import Clock
-from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families
+from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families, finding_families
 from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
@@ -53,9 +53,13 @@ class MetricsService:
         """All metrics, with their current age."""
         return families(self._last, self.clock.now())
 
+    def unfinished_families(self) -> tuple[MetricFamily, ...]:
+        """Only the metrics about unfinished work, for an exporter whose probes show the clusters."""
+        return finding_families(self._last.places)
+
     def _place(self, each: RegionStatus) -> RegionMetrics:
         region = each.region
         labels = {"environment": self.environment, "context": region.context, "region": region.name}
         if isinstance(each.outcome, Ok):
-            return RegionMetrics(labels=labels, statuses=each.outcome.value)
-        return RegionMetrics(labels=labels, read=False)
+            return RegionMetrics(labels=labels, statuses=each.outcome.value, unfinished=each.unfinished)
+        return RegionMetrics(labels=labels, read=False, unfinished=each.unfinished)

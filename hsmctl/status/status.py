@@ -6,7 +6,7 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -18,12 +18,14 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Holds
-from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.ports import CertificateChecker
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, worst_first
+from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by, of_error, once_each
+from hsmctl.status.unfinished import UnfinishedService
 from hsmctl.sync.cluster_check import EvidenceService
 from hsmctl.sync.known_problems import remember
 from hsmctl.sync.ports import History
@@ -86,11 +88,9 @@ class StatusService:
     customer_ca: Callable[[], str | None]
     """The customer CA's certificate, if the context has it."""
     history: History
-    operations: Callable[[], tuple[Operation, ...]]
+    unfinished: UnfinishedService
     journal_losses: Callable[[], tuple[str, ...]]
     """Warnings about damaged lines of the journal."""
-    busy: Callable[[Operation], bool]
-    """Whether a process on this machine is working on an operation."""
     evidence: EvidenceService
     reach: Callable[[Cluster], ClientReach] | None
     """Checks the paths from the context's clients; None if it has none."""
@@ -119,7 +119,8 @@ class StatusService:
         told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         asks = [ask for cluster in clusters for ask in self._queries(cluster, options, deadline - _JUDGING_SECONDS)]
         asks.append(_FactQuery("", "stores", self.key_stores.all))
-        asks += [_FactQuery("", "operations", self._interrupted), _FactQuery("", "journal_losses", self.journal_losses)]
+        asks += [_FactQuery("", "operations", self.unfinished.interrupted)]
+        asks += [_FactQuery("", "journal_losses", self.journal_losses)]
         asks += [_FactQuery(name, "backups", partial(backups, name)) for name in told]
         everywhere: dict[str, Any] = {}
         for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
@@ -174,10 +175,6 @@ class StatusService:
         remember(self.history, cluster.cluster_id, seen_in(report), self.clock.now())
         return report
 
-    def _interrupted(self) -> list[Operation]:
-        """The open operations that no process is working on; the journal is read once for all clusters."""
-        return [each for each in self.operations() if each.state is OperationState.OPEN and not self.busy(each)]
-
     def _last_check(self, cluster_id: str) -> LastCheck | None:
         checks = self.history.checks(cluster_id, self.clock.now() - RECENT)
         if not checks:
@@ -198,6 +195,9 @@ class RegionReader:
     context: str
     name: str
     look: Callable[[], tuple[ClusterStatus, ...]]
+    unfinished: Callable[[], tuple[UnfinishedWork, ...]] = tuple
+    flags: str = ""
+    """The options that a command needs to work there, if it is not the current context and region."""
 
     def __str__(self) -> str:
         return f"{self.context}/{self.name}" if self.context else self.name
@@ -209,6 +209,8 @@ class RegionStatus:
 
     region: RegionReader
     outcome: Outcome[tuple[ClusterStatus, ...]]
+    unfinished: tuple[UnfinishedWork, ...] = ()
+    """The unfinished work that no cluster and no earlier region shows."""
 
     @property
     def error(self) -> HsmctlError | None:
@@ -219,8 +221,26 @@ class RegionStatus:
 def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) -> tuple[RegionStatus, ...]:
     """The results of all regions, in the order given; a silent region does not hide the others."""
     deadline = clock.monotonic() + seconds
-    told = {
-        id(region): outcome
-        for region, outcome in each(regions, lambda region: region.look(), clock=clock, deadline=deadline)
-    }
-    return tuple(RegionStatus(region, told[id(region)]) for region in regions)
+    asks = [
+        _FactQuery(str(region), field, ask)
+        for region in regions
+        for field, ask in (("clusters", region.look), ("operations", region.unfinished))
+    ]
+    told = {id(ask): outcome for ask, outcome in each(asks, lambda ask: ask.ask(), clock=clock, deadline=deadline)}
+    listed, work = [told[id(ask)] for ask in asks[::2]], [told[id(ask)] for ask in asks[1::2]]
+    statuses = [outcome.value if isinstance(outcome, Ok) else () for outcome in listed]
+    seen = named_by(one for found in statuses for one in found)
+    return tuple(
+        RegionStatus(region, outcome, _to_run_in(region, once_each(beside(found, _work(read)), seen)))
+        for region, outcome, found, read in zip(regions, listed, statuses, work, strict=True)
+    )
+
+
+def _work(read: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[UnfinishedWork, ...]:
+    return read.value if isinstance(read, Ok) else (of_error("operations", read.error),)
+
+
+def _to_run_in(region: RegionReader, work: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
+    return tuple(
+        one if one.state is WorkState.UNKNOWN else replace(one, fix=f"{one.fix} {region.flags}".strip()) for one in work
+    )

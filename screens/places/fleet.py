@@ -136,11 +136,13 @@ class FleetScreen(OverallScreen):
 
     def describe(self, width: int) -> Description | None:
         """The error of the selected problem, or the cluster."""
-        from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details
+        from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
         error = self.problem.error if self.problem else None if self.cluster else self.estate.error
         if error:
             return error_details(error)
+        if self.problem and self.problem.about:
+            return self.problem.brief, problem_lines((self.problem,), width)
         return (cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width)) if self.cluster else None
 
     def action_open(self) -> None:
@@ -161,6 +163,10 @@ class FleetScreen(OverallScreen):
     def _detail(self, room: Size) -> Iterable[Spans]:
         """The selected cluster, or why there is none."""
         cluster, error = self.cluster, self.estate.error
+        if cluster is None and not error:
+            from hsmctl.screens.widgets.facts import problem_lines
+
+            return problem_lines((self.problem,) if self.problem else self.estate.unfinished, room.width)
         if cluster is None:
             return fleet_empty.aws_error_lines(error, self.survey, room.width) if error else ()
         from hsmctl.screens.places.fleet_details import selected_cluster_lines

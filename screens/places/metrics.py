@@ -12,6 +12,7 @@ from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines
@@ -24,7 +25,8 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.status.rules.alerts import FINDING_ALERTS, FindingAlert
-from hsmctl.status.rules.finding import StatusFinding, StatusSeverity
+from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.unfinished import named_by
 
 FILES = tuple(
     form_command(name, f"show or save {what}", "metrics", name, changes=False)
@@ -113,8 +115,17 @@ class MetricsScreen(PlaceScreen):
         return fact_lines(_facts(self.alerts.current), room.width) if self.alerts.current else []
 
 
+def _finding(work: Problem) -> StatusFinding:
+    severity = StatusSeverity.WARNING if work.mark is Mark.ATTENTION else StatusSeverity.UNKNOWN
+    return StatusFinding(
+        topic=StatusTopic.OPERATION, severity=severity, brief=work.brief, says=work.text, way_out=work.fix
+    )
+
+
 def _condition(alert: FindingAlert, estate: FleetState) -> AlertCondition:
     found = [(cluster_name(each.cluster), finding) for each in estate.statuses.values() for finding in each.findings]
+    named = named_by(estate.statuses.values())
+    found += [(each.where, _finding(each)) for each in estate.unfinished if each.about not in named]
     unread = estate.clusters is None or any(each.cluster_id not in estate.statuses for each in estate.clusters)
     unknown = any(each.topic in alert.topics and each.severity is StatusSeverity.UNKNOWN for _, each in found)
     met = tuple((name, finding) for name, finding in found if alert.matches(finding))

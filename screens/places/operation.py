@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import ClassVar
@@ -15,12 +16,13 @@ from hsmctl.screens.state.command import UiCommand, bindings
 from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, RESUME
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.confirm_window import plan_lines as plan_lines
 from hsmctl.screens.widgets.detail import fact_lines, side_by_side
 from hsmctl.screens.widgets.facts import error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.text_window import TextWindow
 from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
@@ -28,7 +30,8 @@ from textual.geometry import Size
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
-from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.left_behind import LeftBehind, left_behind_lines
+from hsmctl.change.rules.operation import Operation, OperationState
 
 _NONE: tuple[Spans, ...] = (
     (("Nothing was changed from this machine yet.", TextRole.STRONG),),
@@ -40,6 +43,8 @@ _NONE: tuple[Spans, ...] = (
 )
 
 
+_FRAME = 14
+"""Columns that a window takes beside its text."""
 _ROOMY = 110
 """Width from which facts are shown beside the steps."""
 
@@ -132,7 +137,11 @@ class OperationScreen(PlaceScreen):
             return None
         if line.run is not None and line.run.error is not None:
             return error_details(line.run.error)
-        return line.plan.title, list(plan_lines(line.plan, width))
+        lines = list(plan_lines(line.plan, width))
+        if line.journaled and (line.interrupted or line.journaled.state is OperationState.ABANDONED):
+            first = (("If it is abandoned:", TextRole.MUTED),) if line.interrupted else ()
+            lines += [(), first, *_left_lines(self.survey.hsmctl.left_behind(line.journaled, None), width)]
+        return line.plan.title, lines
 
     def action_resume(self, name: str = "") -> None:
         """Resume the named operation, or the selected one."""
@@ -152,9 +161,13 @@ class OperationScreen(PlaceScreen):
 
     @work(group="journal")
     async def abandon(self, operation: Operation, reason: str) -> None:
-        """Record in the journal that the operation is abandoned."""
+        """Record in the journal that the operation is abandoned, and show what it leaves behind."""
+        facade = self.survey.hsmctl
         try:
-            await call(lambda: self.survey.hsmctl.operations.abandon(operation.operation_id, reason))
+            closed = await call(lambda: facade.operations.abandon(operation.operation_id, reason))
+            left = await call(lambda: facade.left_behind(closed, facade.playbook))
+            lines = _left_lines(left, min(self.size.width, _ROOMY) - _FRAME)
+            self.app.push_screen(TextWindow(f"abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
             self.warn(error_text(error))
         self.hsmctl_app.look_anew()
@@ -220,6 +233,15 @@ class OperationScreen(PlaceScreen):
                 heading=("ID",), text=lambda line: line.known_as, role=TextRole.MUTED, width=26, from_width=110
             ),
         )
+
+
+def _left_lines(things: Sequence[LeftBehind], width: int) -> list[Spans]:
+    """Commands are indented most, and stand out."""
+    return [
+        wrapped
+        for text in left_behind_lines(things)
+        for wrapped in wrap_spans(((text, TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN),), width)
+    ]
 
 
 def _state(line: OperationEntry) -> Spans:

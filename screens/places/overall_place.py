@@ -39,7 +39,9 @@ class OverallScreen(PlaceScreen):
 
     def open_problem(self, problem: Problem) -> None:
         """Open the screen that shows a problem best."""
-        if problem.cluster is None:
+        if problem.cluster is None and problem.noun == "operation":
+            self.hsmctl_app.go(problem.noun, None, problem.about)
+        elif problem.cluster is None:
             self.action_describe()
         else:
             self.hsmctl_app.go(problem.noun, problem.cluster, problem.hsms[0] if problem.noun == "hsm" else "")

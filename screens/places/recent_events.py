@@ -15,7 +15,7 @@ from hsmctl.app import Hsmctl
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shortened
-from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.operation import Operation
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 
 BACK = timedelta(days=1)
@@ -49,12 +49,12 @@ def read_recent_events(facade: Hsmctl, cluster_id: str, runs: Sequence[RunningCh
 
 
 def interrupted_operations(facade: Hsmctl, cluster_id: str, runs: Sequence[RunningChange]) -> tuple[Operation, ...]:
-    """Return the cluster's operations that are neither finished nor running here."""
+    """Return the cluster's operations that are neither finished nor running."""
     running = {run.operation_id for run in runs if run.running}
     return tuple(
         each
-        for each in facade.operations.all()
-        if each.plan.cluster_id == cluster_id and each.state is OperationState.OPEN and each.operation_id not in running
+        for each in facade.unfinished.interrupted()
+        if each.target == cluster_id and each.operation_id not in running
     )
 
 

@@ -16,6 +16,8 @@ from hsmctl.base.evidence import Failed, Grade
 from hsmctl.base.marks import CELLS, GRADES, VERDICTS, Mark
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by
 from hsmctl.sync.rules.cluster_evidence import EvidenceKind
 
 _PROVED, _IN_SYNC = "proved", "in sync"
@@ -48,7 +50,25 @@ def all_problems(estate: FleetState) -> tuple[Problem, ...]:
     errors = filter(None, (estate.error, estate.holds_error, None if estate.error else estate.status_error))
     found += (Problem(mark=Mark.UNREADABLE, brief="", text=str(error), error=error) for error in errors)
     found += estate.unread
+    named = named_by(estate.statuses.values())
+    found += (each for each in estate.unfinished if each.about not in named)
     return tuple(sorted(found, key=lambda problem: rank(problem.mark)))
+
+
+def of_unfinished(statuses: Sequence[ClusterStatus], work: Sequence[UnfinishedWork]) -> tuple[Problem, ...]:
+    """Return unfinished work as problems, including that which the status of a cluster names too."""
+    return tuple(
+        Problem(
+            mark=SEVERITY_MARKS[each.severity],
+            brief=each.state.replace("-", " "),
+            text=each.says,
+            noun="operation" if each.state is WorkState.INTERRUPTED else "cluster",
+            fix=each.fix,
+            about=each.about,
+            where="operation",
+        )
+        for each in dict.fromkeys((*work, *beside(statuses, work)))
+    )
 
 
 def problems_of(cluster: Cluster, estate: FleetState) -> tuple[Problem, ...]:

@@ -61,7 +61,7 @@ class ContextSession:
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._circumstances: Circumstances | None = None
-        self._reading_status = False
+        self._reading_status = self._reading_unfinished = False
 
     @property
     def lab(self) -> bool:
@@ -118,6 +118,24 @@ class ContextSession:
             self._know(self.estate._replace(status_read_at=now))
         if self._outdated("status"):
             await self.refresh_status()
+
+    async def read_unfinished(self) -> None:
+        """Read the interrupted operations and what drills left."""
+        from hsmctl.screens.state.cluster_problems import of_unfinished
+
+        if self._reading_unfinished:
+            return
+        self._reading_unfinished, epoch = True, None
+        try:
+            while epoch != self.epoch:
+                epoch, statuses = self.epoch, tuple(self.estate.statuses.values())
+                work = await call(lambda: self.hsmctl.unfinished.read(STATUS_SECONDS), seconds=STATUS_SECONDS + 10.0)
+                if (found := of_unfinished(statuses, work)) != self.estate.unfinished:
+                    self._know(self.estate._replace(unfinished=found))
+        except HsmctlError as error:
+            self._know(self.estate._replace(status_error=error))
+        finally:
+            self._reading_unfinished = False
 
     def _outdated(self, what: str) -> bool:
         return self._read_in.get(what) != self.epoch

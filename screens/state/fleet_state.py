@@ -48,6 +48,8 @@ class FleetState(NamedTuple):
     """Contexts and regions that could not be read, if several are shown together."""
     awaited: int = 0
     """Number of contexts and regions that have not answered yet, if several are shown together."""
+    unfinished: tuple[Problem, ...] = ()
+    """Interrupted operations and what drills left, on a cluster or not."""
     runs: tuple[RunningChange, ...] = ()
     """Changes started here, oldest first."""
 

@@ -32,6 +32,8 @@ class Problem:
     cluster: Cluster | None = None
     error: HsmctlError | None = None
     """The error behind it, for the details."""
+    about: str = ""
+    """The id of the interrupted operation, or of the cluster that a drill left."""
     where: str = ""
     """Context and region, if several are shown and the problem belongs to no cluster."""
 

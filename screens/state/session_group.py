@@ -6,6 +6,7 @@ Their data is combined. A context that cannot be read is shown as a problem and 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -135,6 +136,19 @@ class SessionGroup:
             runs=tuple(sorted(chain.from_iterable(estate.runs for estate in known), key=lambda run: run.began)),
             awaited=sum(not estate.answered for estate in known),
             unread=tuple(self._unread()),
+            unfinished=tuple(self._unfinished().values()),
+        )
+
+    def _unfinished(self) -> Mapping[str, Problem]:
+        """Each once, with its context and region. The screen of operations is that of the first context."""
+        return _first(
+            {
+                each.text: each
+                if survey is self.surveys[0]
+                else replace(each, where=context_name(survey), noun="cluster")
+                for each in survey.estate.unfinished
+            }
+            for survey in self.surveys
         )
 
     def _unread(self) -> Iterable[Problem]:

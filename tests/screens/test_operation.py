@@ -103,6 +103,18 @@ async def test_an_operation_that_is_open_already_stands_in_the_way_and_is_named_
         assert not stage.app.screen.query("#apply")
 
 
+async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_says_what_stays(tmp_path: Path) -> None:
+    async with staged(with_operation(World()).hsmctl(folder=tmp_path), (80, 24)) as stage:
+        await stage.sees("interrupted: add 1 HSM to")
+        await stage.enter("arm")
+        stage.app.screen.open_problem(stage.app.several.problems[-1])
+        await stage.sees_line("add 1 HSM to", "open")
+        await stage.enter("abandon not needed")
+        await stage.sees("Left behind:")
+        await stage.press("escape", "escape")
+        await stage.misses("interrupted: add 1 HSM to")
+
+
 async def test_what_cannot_be_undone_takes_the_end_of_the_id() -> None:
     async with staged(World().hsmctl()) as stage:
         gone = Step(action=Action.DELETE_CLUSTER, says="delete the cluster", effect=Effect.DESTROY)

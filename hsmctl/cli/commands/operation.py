@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 import click
 
 from hsmctl.base.marks import OPERATIONS, STEPS, Mark
 from hsmctl.base.text_format import age, clipped, instant
+from hsmctl.change.rules.left_behind import LeftBehind, left_behind_lines
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, run_with_progress
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, change_document, plan_document, step_document
@@ -64,6 +65,8 @@ class OperationShown:
     """Why it was abandoned."""
     steps: tuple[StepShown, ...]
     found: Mapping[str, str]
+    left_behind: tuple[LeftBehind, ...] | None = None
+    """What abandoning it leaves, or left at the time; null for other operations."""
 
 
 @verb("list", "hsmctl operation list", "hsmctl operation list --all -o json")
@@ -83,6 +86,8 @@ def show_operation(session: Session, operation: str) -> int:
     operations = session.hsmctl.operations
     found = operations.find(operation)
     shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
+    if found.state is OperationState.ABANDONED:
+        shown = replace(shown, left_behind=session.hsmctl.left_behind(found, None))
     return session.show(SHOW, shown, region=found.plan.region)
 
 
@@ -109,12 +114,19 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
 @click.argument("operation")
 @click.option("--reason", required=True, help="Reason (logged).")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
-def abandon(session: Session, operation: str, reason: str, break_glass: str) -> int:
-    """Close an open operation without finishing it; completed steps are not undone."""
-    begin(session, ChangeOptions(break_glass=break_glass))
-    found = session.hsmctl.operations.find(operation)
-    given_up = session.hsmctl.operations.abandon(found.operation_id, reason)
-    return session.show(SHOW, _shown(given_up, None), region=given_up.plan.region)
+@click.option("--dry-run", is_flag=True, help="Show what would be left behind, and keep the operation open.")
+def abandon(session: Session, operation: str, reason: str, break_glass: str, *, dry_run: bool) -> int:
+    """Close an open operation without finishing it; completed steps are not undone.
+
+    The answer says what is left behind, what that costs, and which commands remove it.
+    """
+    begin(session, ChangeOptions(break_glass=break_glass, dry_run=dry_run))
+    facade, operations = session.hsmctl, session.hsmctl.operations
+    name = operations.find(operation).operation_id
+    found = operations.open_one(name) if dry_run else operations.abandon(name, reason)
+    shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
+    left = facade.left_behind(found, facade.playbook)
+    return session.show(SHOW, replace(shown, left_behind=left), region=found.plan.region)
 
 
 noun = Noun(
@@ -202,6 +214,9 @@ def _show_lines(shown: OperationShown, page: Page) -> Iterator[str]:
     )
     yield ""
     yield from _step_lines(shown)
+    if shown.left_behind is not None:
+        yield ""
+        yield from left_behind_lines(shown.left_behind)
     if _state(row) == OperationState.OPEN:
         yield ""
         yield f"resume it with: hsmctl operation resume {row.operation_id}"

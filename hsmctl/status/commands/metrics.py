@@ -108,16 +108,16 @@ def serve_metrics(
     address, port = _parse_listen_address(listen)
     log = log_as_json().log if log_format == "json" else lambda _, text: session.out.say(text)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
-    service = None if probe_only else _service(session, regions, contexts, options)
+    service = _service(session, regions, contexts, options, clusters=not probe_only)
     probes = probes_of(session, places_of(session, regions, contexts), options, exporters, every=every, rate=rate)
 
     def families() -> tuple[MetricFamily, ...]:
-        return *(service.families() if service else ()), *probes.families()
+        return *(service.unfinished_families() if probe_only else service.families()), *probes.families()
 
     with _until_sigterm(), closing(probes), session.unbound.exporter.serve(address, port, families, probes) as at:
         log(logging.INFO, f"metrics at http://{at[0]}:{at[1]}/metrics, collected every {every:g} s")
         for _ in _rounds(session.unbound.clock, every, count):
-            for text in _collect(service) if service else ():
+            for text in _collect(service):
                 log(logging.WARNING, text)
     return ExitCode.OK
 
@@ -181,11 +181,13 @@ noun = Noun(
 )
 
 
-def _service(session: Session, regions: str | None, contexts: str | None, options: StatusOptions) -> MetricsService:
+def _service(
+    session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
+) -> MetricsService:
     facade = session.hsmctl
     return MetricsService(
         clock=facade.clock,
-        regions=regions_of(session, regions, contexts, options),
+        regions=regions_of(session, regions, contexts, options, clusters=clusters),
         environment=facade.context.kind,
         seconds=options.seconds + _GRACE,
     )

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 
 import click
 
+from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.verb import Seconds, verb
 from hsmctl.status.commands.status_output import VIEW, document
+from hsmctl.status.rules.unfinished import WorkState
 from hsmctl.status.status import RegionReader, StatusOptions, read_regions
 
 HOST = click.option("--host", is_flag=True, help="Also read users, quorum and trust anchors through a client host.")
@@ -56,10 +60,23 @@ def noun(
     options = StatusOptions(
         ids=clusters, oldest_backup=timedelta(seconds=max_age), host=host, reach=not no_reach, seconds=left
     )
-    surveyed = read_regions(regions_of(session, regions, contexts, options), session.unbound.clock, left + _GRACE)
+    try:
+        readers = regions_of(session, regions, contexts, options)
+    except UsageError:
+        _say_unfinished(session, left)
+        raise
+    surveyed = read_regions(readers, session.unbound.clock, left + _GRACE)
     shown = document(surveyed, host=host)
     names = dict.fromkeys(each.region.name for each in surveyed)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
+
+
+def _say_unfinished(session: Session, seconds: float) -> None:
+    """Name the operations on tokens and hosts in a context without AWS."""
+    with suppress(HsmctlError):
+        for each in session.hsmctl.unfinished.read(seconds):
+            if each.state is WorkState.INTERRUPTED:
+                session.out.say(f"{each.says}: {each.fix}")
 
 
 _GRACE = 0.5
@@ -67,9 +84,12 @@ _GRACE = 0.5
 
 
 def regions_of(
-    session: Session, regions: str | None, contexts: str | None, options: StatusOptions
+    session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
 ) -> list[RegionReader]:
-    """The regions to check: those named, all, or the context's own; for each context."""
+    """The regions to check: those named, all, or the context's own; for each context.
+
+    Without `clusters` only the unfinished work is read that the probe of no cluster shows.
+    """
     facades = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.hsmctl}
     wanted = split_names(regions)
     places = []
@@ -77,5 +97,9 @@ def regions_of(
         for region in facade.aws.regions() if wanted == [ALL] else wanted or [""]:
             there = session.in_region(facade, region) if region else facade
             service = there.status  # made here, not in the worker thread
-            places.append(RegionReader(name, service.plane.region, partial(service.look, options)))
+            flags = [*(("--context", name) if name else ()), *(("--region", region) if region else ())]
+            look, unfinished = partial(service.look, options), partial(service.unfinished.read, options.seconds)
+            if not clusters:
+                look, unfinished = partial(tuple, ()), partial(service.unfinished.beside_probes, options.seconds)
+            places.append(RegionReader(name, service.plane.region, look, unfinished, shlex.join(flags)))
     return places

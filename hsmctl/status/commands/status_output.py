@@ -6,14 +6,17 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import GRADES, Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.status.rules.earlier_findings import LAST_CHECK
+from hsmctl.status.rules.fact_findings import UNFINISHED
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
+from hsmctl.status.rules.unfinished import UnfinishedWork
 from hsmctl.status.status import RegionReader, RegionStatus
 
 _LEVELS: Mapping[str, Level] = {
@@ -30,7 +33,7 @@ _MARKS: Mapping[str, Mark] = {
     StatusSeverity.PENDING: Mark.PENDING,
 }
 _MAX_NAMED = 5
-"""Most problems to name in a monitoring line."""
+"""Most problems to name in a monitoring line, beside unfinished work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,6 +86,23 @@ class UnreadRegionRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class UnfinishedRow:
+    """An interrupted operation that is on none of the listed clusters, or what a drill left."""
+
+    about: str
+    """The id of the operation, or of the drill's temporary cluster."""
+    state: str
+    """interrupted, left-behind, or unknown if it could not be read."""
+    severity: str
+    context: str | None
+    region: str
+    says: str
+    since: datetime | None
+    way_out: str | None
+    """The command that resumes or removes it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StatusShown:
     """Status of clusters, worst first."""
 
@@ -96,6 +116,7 @@ class StatusShown:
     """Regions that could not be listed."""
     not_asked: str | None = None
     """What this run did not ask, and what asks it; null without a cluster."""
+    unfinished: tuple[UnfinishedRow, ...] = ()
 
 
 _NOT_ASKED = "not asked: users, quorum and trust anchors on client hosts; --host asks"
@@ -112,20 +133,39 @@ def document(surveyed: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         for each in surveyed
         if each.error
     )
-    findings = [finding for _, one in rows for finding in one.findings]
-    counts = {str(severity): sum(each.severity is severity for each in findings) for severity in StatusSeverity}
-    worst = min((one.severity for _, one in rows), key=order.index, default=StatusSeverity.UNKNOWN)
+    work = [(each.region, one) for each in surveyed for one in each.unfinished]
+    others = [one.severity for _, one in work]
+    found = [*(finding.severity for _, one in rows for finding in one.findings), *others]
+    counts = {str(severity): found.count(severity) for severity in StatusSeverity}
+    worst = min([*(one.severity for _, one in rows), *others], key=order.index, default=StatusSeverity.OK)
     if unread and worst not in (StatusSeverity.CRITICAL, StatusSeverity.UNKNOWN):
         worst = StatusSeverity.UNKNOWN
     errors = [each.error for each in surveyed if each.error]
+    code = exit_code([one for _, one in rows], errors)
+    if others and code in (ExitCode.OK, ExitCode.PARTIAL):
+        code = ExitCode.NO if StatusSeverity.WARNING in others else ExitCode.PARTIAL
     return StatusShown(
-        severity=worst if rows or unread else StatusSeverity.OK,
+        severity=worst,
         says=_summary(counts, len(rows), len(unread)),
-        exit=exit_code([one for _, one in rows], errors),
+        exit=code,
         counts=counts,
         clusters=tuple(_row(region, one) for region, one in rows),
         unread=unread,
         not_asked=(_KEYS_NOT_ASKED if host else _NOT_ASKED) if rows else None,
+        unfinished=tuple(_unfinished(region, one) for region, one in work),
+    )
+
+
+def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
+    return UnfinishedRow(
+        about=work.about,
+        state=work.state,
+        severity=work.severity,
+        context=region.context or None,
+        region=region.name,
+        says=work.says,
+        since=work.since,
+        way_out=work.fix or None,
     )
 
 
@@ -187,9 +227,16 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if told:
         yield ""
         yield from _findings(told, page, alone=len(shown.clusters) == 1)
+    if shown.unfinished:
+        yield ""
+    for work in shown.unfinished:
+        yield f"{_MARKS[work.severity].glyph} {work.says}" + (
+            f", {age(page.now, work.since)} ago" if work.since else ""
+        )
     for place in shown.unread:
         yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {place.place}: {place.why}"
     yield from dict.fromkeys(f"next: {each.way_out}" for _, each in told if each.way_out)
+    yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
     if shown.not_asked:
         yield shown.not_asked
 
@@ -253,9 +300,16 @@ def check(shown: StatusShown) -> Check:
         f"{row.name or row.cluster_id}: {each.says}"
         for row in shown.clusters
         for each in row.findings
-        if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING)
+        if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING) and each.brief != UNFINISHED
     ]
     problems += [f"{place.place}: {place.why}" for place in shown.unread]
+    on_clusters = [
+        f"{row.name or row.cluster_id}: {_with_command(each)}"
+        for row in shown.clusters
+        for each in row.findings
+        if each.brief == UNFINISHED
+    ]
+    named = [*problems[:_MAX_NAMED], *on_clusters, *map(_work_says, shown.unfinished)]
     more = f"; and {len(problems) - _MAX_NAMED} more" if len(problems) > _MAX_NAMED else ""
     figures = {
         "clusters": len(shown.clusters),
@@ -265,10 +319,11 @@ def check(shown: StatusShown) -> Check:
     }
     return Check(
         level=_LEVELS[shown.severity],
-        says=": ".join([shown.says, *(["; ".join(problems[:_MAX_NAMED]) + more] if problems else [])])
+        says=": ".join([shown.says, *(["; ".join(named) + more] if named else [])])
         + (f" ({shown.not_asked})" if shown.not_asked else ""),
         figures=figures,
         cases=[_case(row, each) for row in shown.clusters for each in row.findings]
+        + [_work_case(work) for work in shown.unfinished]
         + [Case(labels={"place": each.place}, level=Level.UNKNOWN, says=each.why) for each in shown.unread],
     )
 
@@ -276,7 +331,21 @@ def check(shown: StatusShown) -> Check:
 def _case(row: ClusterStatusRow, each: StatusFindingRow) -> Case:
     labels = {"cluster": row.cluster_id, "region": row.region, "topic": each.topic, "about": each.about or ""}
     labels |= {"context": row.context} if row.context else {}
-    return Case(labels=labels, level=_LEVELS[each.severity], says=each.says)
+    return Case(labels=labels, level=_LEVELS[each.severity], says=_with_command(each))
+
+
+def _with_command(each: StatusFindingRow) -> str:
+    return f"{each.says}: {each.way_out}" if each.brief == UNFINISHED else each.says
+
+
+def _work_says(work: UnfinishedRow) -> str:
+    return f"{work.says}: {work.way_out}" if work.way_out else work.says
+
+
+def _work_case(work: UnfinishedRow) -> Case:
+    labels = {"cluster": "", "region": work.region, "topic": str(StatusTopic.OPERATION), "about": work.about}
+    labels |= {"context": work.context} if work.context else {}
+    return Case(labels=labels, level=_LEVELS[work.severity], says=_work_says(work))
 
 
 VIEW: View[StatusShown] = View(

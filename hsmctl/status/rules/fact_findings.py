@@ -20,6 +20,7 @@ from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)
+UNFINISHED = "unfinished"
 NEARLY, FULL = 80, 95
 """Percent of a limit that cause a warning and a critical finding (80: user guide, hsm-metrics-cw)."""
 
@@ -229,7 +230,7 @@ def of_operations(names: Sequence[str]) -> Iterator[StatusFinding]:
         yield StatusFinding(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.WARNING,
-            brief="unfinished",
+            brief=UNFINISHED,
             says=f"operation {name} was interrupted and is still open",
             about=name,
             way_out=f"hsmctl operation resume {name}",

@@ -9,9 +9,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import printable
+from hsmctl.status.rules.fact_findings import UNFINISHED
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 
 LEVELS: Mapping[StatusSeverity, int] = {
     StatusSeverity.OK: 0,
@@ -60,6 +63,8 @@ class RegionMetrics:
     statuses: Sequence[ClusterStatus] = ()
     read: bool = True
     """Whether its clusters could be listed."""
+    unfinished: Sequence[UnfinishedWork] = ()
+    """The unfinished work that none of these clusters shows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,13 +87,22 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         _family("hsmctl_place_read", "Whether the clusters of a region could be listed.", _read(collected.places)),
         _family("hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _levels(collected.places)),
         _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsms(collected.places)),
-        _family("hsmctl_finding_level", f"A finding about a cluster: {_SCALE}.", _findings(collected.places)),
+        *finding_families(collected.places),
         _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked(collected.places)),
         _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _causes(collected.places)),
     )
     figures = (_family(name, says, _figures(collected.places, topic)) for topic, (name, says) in _FIGURES.items())
     times = (_family(name, says, _times(collected.places, topic)) for topic, (name, says) in _TIMES.items())
     return tuple(each for each in (*own, *figures, *times) if each.samples)
+
+
+def finding_families(places: Sequence[RegionMetrics]) -> tuple[MetricFamily, ...]:
+    """The findings, among which unfinished work has an empty `cluster`, and the commands that end such work."""
+    levels = _family("hsmctl_finding_level", f"A finding about a cluster or an operation: {_SCALE}.", _findings(places))
+    says = "An interrupted operation or the remains of a drill, with the command that ends it; always 1."
+    return tuple(
+        each for each in (levels, _family("hsmctl_unfinished_work", says, _unfinished(places))) if each.samples
+    )
 
 
 def _collecting(collected: MetricsCollection, now: datetime) -> Iterator[MetricFamily]:
@@ -144,11 +158,27 @@ def _hsms(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], 
             yield {**labels, "state": state}, states.count(state)
 
 
-def _findings(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
+def _findings(places: Sequence[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
     for labels, status in _clusters(places):
         for each in status.findings:
             about = {"topic": str(each.topic), "about": each.about, "grade": str(each.grade or "")}
             yield {**labels, **about}, LEVELS[each.severity]
+    for place in places:
+        for work in place.unfinished:
+            grade = "" if work.state is WorkState.UNKNOWN else str(Grade.REPORTED)
+            about = {"topic": str(StatusTopic.OPERATION), "about": work.about, "grade": grade}
+            yield {**place.labels, "cluster": "", "name": "", **about}, LEVELS[work.severity]
+
+
+def _unfinished(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:
+    for place in places:
+        for work in place.unfinished:
+            if work.state is not WorkState.UNKNOWN:
+                yield {**place.labels, "about": work.about, "state": str(work.state), "command": work.fix}, 1
+        for each in (finding for status in place.statuses for finding in status.findings):
+            if each.topic is StatusTopic.OPERATION and each.brief == UNFINISHED:
+                state = str(WorkState.INTERRUPTED)
+                yield {**place.labels, "about": each.about, "state": state, "command": each.way_out}, 1
 
 
 def _causes(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:

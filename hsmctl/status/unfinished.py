@@ -1,0 +1,89 @@
+"""Finds the unfinished work of one account and region, whatever clusters are listed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TypeVar
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.aws.ports import ControlPlane
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import within
+from hsmctl.base.settings import Context
+from hsmctl.change.operations import Operations
+from hsmctl.change.rules.left_behind import drill_of
+from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.status.rules.unfinished import UnfinishedWork, of_error, of_interrupted
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnfinishedService:
+    """Reads the journal, and asks AWS only about what it finds there."""
+
+    context: Context
+    plane: Callable[[], ControlPlane]
+    """Fails in a context that has only tokens."""
+    operations: Operations
+    remains: Callable[[Sequence[Operation]], Sequence[UnfinishedWork]]
+    """What those of the operations left in AWS that are drills and have ended."""
+
+    def interrupted(self, every: Sequence[Operation] | None = None) -> list[Operation]:
+        """The open operations of all accounts that no process is running."""
+        service = self.operations
+        found = [each for each in (service.all() if every is None else every) if each.state is OperationState.OPEN]
+        # Operations that create clusters share a lock. Its holder runs the one that has written last.
+        last = {each.plan.target: each for each in sorted(found, key=_written)}
+        idle = [each for each in found if last[each.plan.target] is not each or not service.running_by(each)]
+        # One that has ended between reading the journal and its lock was not interrupted.
+        again = {each.operation_id: each for each in service.all()} if idle else {}
+        return [each for each in idle if again.get(each.operation_id) == each]
+
+    def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:
+        """All unfinished work; what cannot be read in time is an entry that says so."""
+        deadline = self.operations.clock.monotonic() + seconds
+        try:
+            every = self._in_time(self.operations.all, "the journal", deadline)
+            idle = self._in_time(lambda: self.interrupted(every), "the journal", deadline)
+        except HsmctlError as error:
+            return (of_error("operations", error),)
+        found = tuple(map(of_interrupted, self._ours(idle, deadline)))
+        if not self._ours([each for each in every if _is_abandoned_drill(each)], deadline):
+            return found
+        try:
+            return *found, *self._in_time(lambda: self.remains(every), "CloudHSM", deadline)
+        except HsmctlError as error:
+            return *found, of_error("what drills left", error)
+
+    def beside_probes(self, seconds: float) -> tuple[UnfinishedWork, ...]:
+        """The unfinished work that the probe of no cluster shows."""
+        deadline, found = self.operations.clock.monotonic() + seconds, self.read(seconds)
+        probed: set[str] = set()
+        if any(each.target for each in found):
+            with suppress(HsmctlError):  # then probes show nothing either
+                clusters = self._in_time(lambda: self.plane().clusters(self.context.clusters), "CloudHSM", deadline)
+                probed = {each.cluster_id for each in clusters if each.state is not ClusterState.DELETED}
+        return tuple(each for each in found if each.target not in probed)
+
+    def _ours(self, found: Sequence[Operation], deadline: float) -> list[Operation]:
+        """Those of this account and region, and those without an account; of any where ours is unknown."""
+        here, account = list(found), self.context.account_id
+        with suppress(HsmctlError):
+            here = [each for each in found if not each.plan.account or each.plan.region in ("", self.plane().region)]
+            if account is None and any(each.plan.account for each in here):
+                account = self._in_time(self.operations.identity.caller, "STS", deadline).account
+        return [each for each in here if account is None or each.plan.account in ("", account)]
+
+    def _in_time(self, read: Callable[[], T], source: str, deadline: float) -> T:
+        return within(read, source, clock=self.operations.clock, deadline=deadline)
+
+
+def _written(operation: Operation) -> float:
+    return operation.updated_at.timestamp() if operation.updated_at else 0.0
+
+
+def _is_abandoned_drill(operation: Operation) -> bool:
+    return operation.state is OperationState.ABANDONED and bool(drill_of(operation))

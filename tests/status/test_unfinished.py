@@ -1,0 +1,146 @@
+"""Interrupted operations are named once wherever they are, and what abandoning leaves can be removed as printed."""
+
+import shlex
+from dataclasses import replace
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+from command_run import hsmctl
+from drill_world import TEMPORARY, Crash, CrashingJournal, DrillWorld
+from operation_world import BEGUN, with_operation
+from schema_check import validate
+from service_world import BARE, ServiceWorld
+from world import ACCOUNT, CLUSTER, NOW, REGION, FakePlane, World, lab_context, three_hsms
+
+from hsmctl.base.errors import Unreachable
+from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.status.metrics import MetricsService
+from hsmctl.status.status import RegionReader
+
+RESUME = f"hsmctl operation resume {BEGUN}"
+
+
+def started(world, name=BEGUN, *, account=ACCOUNT, region=REGION):
+    steps = (Step(action=Action.CREATE_CLUSTER, says="create"),)
+    plan = Plan(title="create", region=region, account=account, made_at=NOW, cluster_id=None, steps=steps)
+    world.journal.append("operation-started", {"operation": name, "plan": plan})
+    return world
+
+
+def unfinished(world, *words):
+    return [each["about"] for each in hsmctl(world, "status", *words, "-o", "json").document["data"]["unfinished"]]
+
+
+def remove_as_printed(run, left):
+    for command in dict.fromkeys(each["remove"] for each in left if each["remove"]):
+        words = shlex.split(command.partition(" --context ")[0])[1:]
+        asked = run(*words)
+        ran = run(*words, "--confirm", asked.err.split("--confirm ")[-1].split()[0]) if asked.code else asked
+        assert ran.code == 0, ran.err
+
+
+@pytest.mark.parametrize("output", ["table", "wide", "json", "nagios"])
+@pytest.mark.parametrize(
+    "make",
+    [lambda: started(World()), lambda: started(World(plane=FakePlane())), lambda: with_operation(World(), CLUSTER)],
+)
+def test_status_names_an_interrupted_operation_once(make, output):
+    ran = hsmctl(make(), "status", "-o", output)
+    assert (ran.code, ran.out.count(RESUME)) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("account", "region", "named"),
+    [("", "", True), ("", "ap-east-1", True), (ACCOUNT, "", True), (ACCOUNT, "ap-east-1", False), ("1", REGION, False)],
+)
+def test_only_operations_of_other_accounts_and_regions_are_left_out(account, region, named):
+    assert unfinished(started(World(), account=account, region=region), CLUSTER) == [BEGUN] * named
+
+
+def test_an_operation_without_an_account_is_named_once_for_all_regions():
+    assert unfinished(started(World(), account=""), "--regions", f"{REGION},us-west-2") == [BEGUN]
+
+
+def test_a_running_operation_is_not_interrupted_and_hides_no_other(tmp_path):
+    world = started(started(World()), "later")
+    with world.hsmctl(folder=tmp_path).operations.locks.hold(f"create-{REGION}"):
+        assert [each.about for each in world.hsmctl(folder=tmp_path).unfinished.read(60)] == [BEGUN]
+
+
+def test_it_is_named_while_aws_does_not_answer():
+    def silent(ids=()):
+        raise Unreachable("cloudhsm", "timed out")
+
+    world = started(World())
+    world.plane.clusters = silent
+    ran = hsmctl(world, "status")
+    assert (ran.code, RESUME in ran.out) == (3, True)
+
+
+@pytest.mark.parametrize("make", [started, lambda world: with_operation(world, CLUSTER)])
+def test_metrics_have_it_once_with_its_command(make, tmp_path):
+    hsmctl(make(World()), "metrics", "write", str(tmp_path / "a.prom"))
+    level, work = (line for line in (tmp_path / "a.prom").read_text().splitlines() if BEGUN in line)
+    assert level.startswith("hsmctl_finding_level{")
+    assert RESUME in work
+
+
+def test_probes_leave_out_only_what_a_cluster_shows():
+    world = started(with_operation(World(), CLUSTER), "other")
+    assert [each.about for each in world.hsmctl().unfinished.beside_probes(60)] == ["other"]
+
+
+def test_an_exporter_for_probes_serves_it_among_its_own_metrics():
+    facade = started(World()).hsmctl()
+    region = RegionReader("", REGION, tuple, lambda: facade.unfinished.beside_probes(60))
+    service = MetricsService(clock=facade.clock, regions=(region,), environment="aws", seconds=60)
+    service.collect()
+    assert [each.name for each in service.unfinished_families()] == ["hsmctl_finding_level", "hsmctl_unfinished_work"]
+
+
+def test_an_old_temporary_cluster_of_another_machine_is_named():
+    cluster = replace(three_hsms(), tags={"hsmctl:drill": "d"}, source_backup_id="backup-a", created=NOW)
+    world = World(plane=FakePlane(cluster))
+    assert unfinished(world) == []
+    world.clock.sleep(timedelta(hours=4).total_seconds())
+    assert unfinished(world) == [CLUSTER]
+
+
+@pytest.mark.parametrize("moment", [5, 12, 13, 17, 26, 30, 34])
+def test_what_an_abandoned_drill_leaves_is_shown_until_it_is_removed_as_printed(moment, tmp_path):
+    world = DrillWorld(tmp_path)
+    world.sign()
+    world.journal.moments_left = moment
+    with pytest.raises(Crash):
+        world.drill()
+    (name,) = world.open_operations()
+    priced = replace(lab_context(), price_per_hour=Decimal("1.5"))
+    ran = world.run("operation", "abandon", name, "--reason", "r", "-o", "json", context=priced)
+    validate(ran.document, "operation.show@1")
+    left = ran.document["data"]["left_behind"]
+    assert {each["cost"] for each in left if each["kind"] == "hsm"} <= {"1.50 USD per hour"}
+    assert unfinished(world, CLUSTER) == [TEMPORARY]
+    remove_as_printed(world.run, left)
+    assert (world.left(), unfinished(world)) == (set(), [])
+
+
+def test_a_dry_run_keeps_the_operation_open():
+    world = with_operation(World())
+    assert "Left behind:" in hsmctl(world, "operation", "abandon", BEGUN, "--reason", "r", "--dry-run").out
+    assert unfinished(world) == [BEGUN]
+
+
+def test_the_key_and_files_of_an_abandoned_integration_are_removed_as_printed(tmp_path):
+    world = ServiceWorld(tmp_path)
+    with world.real.stack:
+        world.journal = CrashingJournal()
+        world.journal.moments_left = 23
+        with pytest.raises(Crash):
+            world.do("integration apply web --server-name a.test --generate ec --self-signed --product nginx")
+        name = world.do("operation list -o name").out.strip()
+        left = world.do(f"operation abandon {name} --reason r -o json").document["data"]["left_behind"]
+        del world.host.files[left.pop(1)["remove"].removeprefix("sudo rm -r ")]
+        remove_as_printed(world.run, left)
+        assert world.host.files == BARE
+        assert "web-ec" not in world.do("key list").out
