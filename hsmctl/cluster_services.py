@@ -192,6 +192,7 @@ class ClusterServices(ReadingServices):
             holds=lambda: self.hold.holds,
             history=lambda: self.history,
             key=lambda: self.key,
+            lock_folder=self.settings.state_folder / "locks",
             time_limit=self.time_limit,
         )
         return key_services(access)
@@ -200,13 +201,16 @@ class ClusterServices(ReadingServices):
         """The replica of this name, among the context's tokens or in a cluster.
 
         Raises:
-            Conflict: there is none.
+            Conflict: there is none, or it belongs to another cluster.
         """
         outside = cluster_id is None or any(entry.name == name for entry in self.context.tokens)
         known = self.token_replicas() if outside else self.replicas(self.cluster.show(cluster_id or ""))
         for replica in known:
-            if replica.name == name:
+            if replica.name == name and replica.realm == (cluster_id or ""):
                 return replica
+            if replica.name == name:
+                why = f"the plan was made for {cluster_id or 'no cluster'}, this is {replica.realm or 'no cluster'}"
+                raise Conflict(f"{name} is another token now", why, "hsmctl config show")
         raise Conflict(f"no replica {name}", "the plan was made where there was one", "hsmctl key list")
 
     @cached_property

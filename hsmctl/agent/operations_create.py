@@ -44,7 +44,7 @@ _ML_DSA = {"ML-DSA-44": 1, "ML-DSA-65": 2, "ML-DSA-87": 3}
 
 
 def generate(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """Generate token objects that are private and, unless extractable, sensitive; return them as the token lists them.
+    """Generate token objects that are private and sensitive; return them as the token lists them.
 
     `attributes` can set attributes of the `secret` key, or of each half of a pair; uses that it does not allow are off.
 
@@ -242,7 +242,7 @@ def _templates(args: Mapping[str, Any]) -> tuple[Template, Template]:
     if not isinstance(extractable, bool):
         raise Refused("CKR_ARGUMENTS_BAD", "extractable must be true or false")
     public: Template = {Attribute.LABEL: label, Attribute.ID: key_id, Attribute.PRIVATE: True}
-    secret: Template = {**public, Attribute.SENSITIVE: not extractable, Attribute.EXTRACTABLE: extractable}
+    secret: Template = {**public, Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: extractable}
     told = args.get("attributes") or {}
     if told and told.get("secret") is None:
         return {**public, **template(told.get("public") or {})}, {**secret, **template(told.get("private") or {})}

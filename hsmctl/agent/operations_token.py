@@ -78,8 +78,10 @@ def template(raw: Mapping[str, Any]) -> Template:
     """
     from pkcs11 import Attribute
 
+    # When it unwraps or derives a key, SoftHSM refuses every attribute that follows CKA_MODIFIABLE=false.
+    names = sorted(raw, key=lambda name: name == "modifiable")
     try:
-        values = {Attribute[name.upper()]: _value(name, value) for name, value in raw.items()}
+        values = {Attribute[name.upper()]: _value(name, raw[name]) for name in names}
         for attribute, value in values.items():
             # If python-pkcs11 cannot pack a value, it frees memory it never allocated, which ends the process. So test
             # first.
@@ -99,7 +101,7 @@ def find_one(
 ) -> Any:  # noqa: ANN401 - of python-pkcs11's many classes
     """The one object with the reference's class, id and label, and its fingerprint if several objects share those.
 
-    With `any_equal`, any of several objects that also have the same fingerprint.
+    Of several that also have the same fingerprint, the one with its `attributes`; with `any_equal`, any.
 
     Raises:
         Refused: No object or several match. Nothing is done, because it could be the wrong object.
@@ -109,6 +111,9 @@ def find_one(
     material = reference.get("material")
     if len(found) > 1 or material:
         found = [item for item in found if _has_fingerprint(reader.read(item.handle), material)]
+    if len(found) > 1:
+        flags = reference.get("attributes")
+        found = [item for item in found if (reader.read(item.handle) or {}).get("attributes") == flags] or found
     if len(found) != 1 and not (found and any_equal):
         raise Refused("CKR_OBJECT_HANDLE_INVALID", f"{len(found) or 'no'} objects match")
     return found[0]

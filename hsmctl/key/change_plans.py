@@ -17,6 +17,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.key.cluster_attributes import KeyAttributes
+from hsmctl.key.planned_tokens import PlannedTokens
 from hsmctl.key.rules.change_steps import (
     QUARANTINE,
     ChangedToken,
@@ -70,6 +71,7 @@ class KeyChange:
 
     clock: Clock
     door: TokenOpener
+    planned: PlannedTokens
     journal: Journal
     attributes: KeyAttributes
     holds: Callable[[], Holds]
@@ -93,7 +95,7 @@ class KeyChange:
                     "first wrap those keys again with another key",
                 )
         uri = exact_uris(keys)
-        steps = tuple(delete_step(key, replica.name, uri(key)) for key in chosen)
+        steps = tuple(delete_step(key, at, uri(key)) for key in chosen)
         held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
         must = (*held, *(self._disabled_long_enough(key, uri(key), at, now) for key in chosen))
         warnings = (*self._way_back(scope, keys, chosen), *import_warnings(self.journal.records(), chosen))
@@ -170,7 +172,8 @@ class KeyChange:
 
         def look(replica: Replica, token: Token) -> _Chosen:
             keys = token.inventory().keys
-            at = ChangedToken(name=replica.name, place=permanent_identity(replica, token))
+            place, inputs = permanent_identity(replica, token), self.planned.inputs(replica, token)
+            at = ChangedToken(name=replica.name, place=place, inputs=inputs)
             return _Chosen(replica, at, keys, tuple(choose(keys)))
 
         found = self.door.look(scope.replicas, seconds, look)

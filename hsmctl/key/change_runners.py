@@ -17,6 +17,7 @@ from hsmctl.change.ports import Journal
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Step
 from hsmctl.key.cluster_attributes import KeyAttributes
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
     attributes_of_inputs,
     identity_after,
@@ -27,8 +28,6 @@ from hsmctl.key.rules.change_steps import (
 from hsmctl.token.ports import Token
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import uri_of
-from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import TokenOpener
 
 T = TypeVar("T")
 
@@ -38,11 +37,9 @@ class KeyChangeRunners:
     """Deletes and changes keys."""
 
     clock: Clock
-    door: TokenOpener
+    planned: PlannedTokens
     journal: Journal
     attributes: KeyAttributes
-    place: Callable[[str, str | None], Replica]
-    """The replica with this name, in this cluster if one is given."""
     seconds: float
     """The time limit of a step."""
 
@@ -50,8 +47,8 @@ class KeyChangeRunners:
     def runners(self) -> Mapping[Action, Runner]:
         """How to run the steps of these plans."""
         return {
-            Action.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted),
-            Action.CHANGE_KEY: Runner(run=self._change, look=self._look_changed),
+            Action.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted, uses=token_uses),
+            Action.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=token_uses),
         }
 
     def _delete(self, step: Step, found: Found) -> Wait[Found]:
@@ -67,7 +64,18 @@ class KeyChangeRunners:
     def _change(self, step: Step, found: Found) -> Wait[Found]:
         key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
-        why = step.inputs["why"]
+        if "reference" in step.inputs:
+            replica = self.planned.replica(step.inputs, found.get("cluster_id"))
+            self._record_change(step)
+            self.attributes.set(replica, step.inputs["reference"], key.identity, wanted)
+        else:
+            with self.planned.opened(step.inputs, found.get("cluster_id"), self.seconds) as (_, token):
+                self._record_change(step)
+                token.objects.change(key, wanted)
+        return {}
+
+    def _record_change(self, step: Step) -> None:
+        key, wanted, why = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs), step.inputs["why"]
         # Plans of earlier versions do not store the token's permanent identity.
         there = {"place": step.inputs["place"]} if "place" in step.inputs else {}
         if why:
@@ -75,12 +83,6 @@ class KeyChangeRunners:
             self.journal.append(f"key-{why}d", {**key_inputs(key), **there, "at": at, "uses": step.inputs["uses"]})
         if identity_after(key.identity, wanted) != key.identity:
             self.journal.append("key-renamed", {**rename_record(key, wanted), **there})
-        if "reference" in step.inputs:
-            replica = self.place(step.inputs["on"], found.get("cluster_id"))
-            self.attributes.set(replica, step.inputs["reference"], key.identity, wanted)
-        else:
-            self._with_token(step, found, lambda token: token.objects.change(key, wanted))
-        return {}
 
     def _look_changed(self, step: Step, found: Found) -> Found | None:
         wanted, key = attributes_of_inputs(step.inputs), key_of_inputs(step.inputs)
@@ -102,5 +104,5 @@ class KeyChangeRunners:
         return self._with_token(step, found, look)
 
     def _with_token(self, step: Step, found: Found, work: Callable[[Token], T]) -> T:
-        replica = self.place(step.inputs["on"], found.get("cluster_id"))
-        return self.door.change([replica], self.seconds, lambda _, token: work(token))
+        with self.planned.opened(step.inputs, found.get("cluster_id"), self.seconds) as (_, token):
+            return work(token)

@@ -13,19 +13,20 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from functools import partial
-from typing import TypeVar
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.base.ports import Clock
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.key.new_keys import narrowed, rejected
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import key_of_inputs
-from hsmctl.key.rules.copy_proof import only_related, proof_in
+from hsmctl.key.rules.copy_proof import only_related, proof_in, same_fingerprint
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
@@ -37,19 +38,21 @@ from hsmctl.key.rules.copy_rules import (
     copy_step,
     copy_template,
     public_keys_of,
+    with_serials,
 )
-from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap, unwrap_key, with_protection
+from hsmctl.key.rules.rights import as_words, restrictions_of
+from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
 from hsmctl.token.ports import SignatureVerifier, Token, Value
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
 from hsmctl.token.rules.replica import Reading, Replica
-from hsmctl.token.rules.transport_name import TransportName, oaep_hash
+from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
 from hsmctl.token.token_opener import TokenOpener
 
-T = TypeVar("T")
 _SECONDS = 120.0
+_PROVED = "both keys gave the same answer to one challenge"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +76,7 @@ class KeyCopy:
     door: TokenOpener
     transport: KeyTransport
     verifier: Callable[[], SignatureVerifier]
-    place: Callable[[str, str | None], Replica]
+    planned: PlannedTokens
 
     def plan(
         self, source: CopyEnd, target: CopyEnd, choose: Callable[[Sequence[Key]], Sequence[Key]], account: str
@@ -83,7 +86,7 @@ class KeyCopy:
         Raises:
             Conflict: No key was chosen.
         """
-        here, there = self._seen(source), self._seen(target)
+        (here, one), (there, other) = self._seen(source, "from"), self._seen(target, "to")
         chosen = tuple(choose(here.keys))
         if not chosen:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", "hsmctl key list")
@@ -96,7 +99,7 @@ class KeyCopy:
             cluster_id=target.cluster_id,
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
-            steps=(*(copy_step(key, source, target) for key in whole), *arrival_step(whole, target)),
+            steps=(*(copy_step(key, source, target, one | other) for key in whole), *arrival_step(whole, target)),
             preconditions=(
                 *check_direction(source, target, here, there),
                 *check_copyable(whole, here.keys),
@@ -107,151 +110,151 @@ class KeyCopy:
     @property
     def runners(self) -> Mapping[Action, Runner]:
         """How to run the copy steps."""
-        return {Action.COPY_KEY: Runner(run=self._run, look=self._look)}
+        return {Action.COPY_KEY: Runner(run=self._run, look=self._look, uses=token_uses, upgrade=with_serials)}
 
-    def _seen(self, end: CopyEnd) -> TokenContent:
-        def look(_: Replica, token: Token) -> TokenContent:
-            return TokenContent(facts=token.objects.describe(), keys=token.inventory().keys)
+    def _seen(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
+        """The content of a token, and the inputs that identify it."""
+
+        def look(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
+            content = TokenContent(facts=token.objects.describe(), keys=token.inventory().keys)
+            return content, self.planned.inputs(replica, token, name)
 
         return self.door.look([end.replica], _SECONDS, look)
 
     def _run(self, step: Step, _: Found) -> Wait[Found]:
-        source, target = self._replicas(step)
         key = key_of_inputs(step.inputs)
         if key.identity.object_class not in SECRET:
-            yield f"creating {uri_of(key.identity)} on {target.name}"
-            self._create_public(source, target, key)
+            yield f"creating {uri_of(key.identity)} on {step.inputs['to']}"
+            self._create_public(step, key)
             return {}
-        listed = yield from self._copy_secret(source, target, key)
+        listed = yield from self._copy_secret(step, key)
         yield "checking that both tokens hold the same key"
-        return {"proved": self._prove_equal(source, target, listed)}
+        if proved := self._prove_equal(step, listed):
+            return {"proved": proved}
+        with self._opened(step, "to") as (_target, token):
+            what = f"cannot copy {listed.identity}"
+            raise rejected(token, _find_one(token, listed), what, "the copy has another key value", "hsmctl key show")
 
     def _look(self, step: Step, _: Found) -> Found | None:
-        """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first."""
-        source, target = self._replicas(step)
-        for end in (source, target):
-            self._with_token(end, partial(self.transport.delete_leftovers, end))
+        """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first.
+
+        Somebody else may have created the object on the target meanwhile. It is changed only if nothing shows that,
+        and deleted only if it is known to be the same key.
+        """
         key = key_of_inputs(step.inputs)
-        arrived = self._listed(target, key)
-        if arrived is None:
-            return None
-        if key.identity.object_class not in SECRET:
-            return {}
-        listed = self._with_token(source, lambda token: _find_unchanged(token, key, source))
-        proved = self._prove_equal(source, target, listed)
-        if not self._with_token(target, lambda token: _is_sensitive(token, arrived)):
-            raise _not_sensitive(target, arrived, "delete the copy: hsmctl key delete")
-        return {"proved": proved}
+        for end in ("from", "to"):
+            with self._opened(step, end) as (replica, token):
+                self.transport.delete_leftovers(replica, token)
+        with self._opened(step, "to") as (target, token):
+            if not token.objects.find(_search_attributes(key)):
+                return None
+            arrived = _find_one(token, key)
+        with self._opened(step, "from") as (source, token):
+            listed = _find_unchanged(token, key, source)
+        same, secret = same_fingerprint(listed, arrived), key.identity.object_class in SECRET
+        proved = self._prove_equal(step, listed) if secret else None
+        if same is False or proved == "":
+            why = f"{target.name} has an object with the same class, id and label, but another value"
+            raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
+        with self._opened(step, "to") as (target, token):
+            _check_copy(token, listed, arrived, delete=bool(same) or proved == _PROVED)
+        return {"proved": proved} if proved else {}
 
-    def _replicas(self, step: Step) -> tuple[Replica, Replica]:
-        inputs = step.inputs
-        return self.place(inputs["from"], inputs["from_cluster"] or None), self.place(
-            inputs["to"], inputs["to_cluster"] or None
-        )
-
-    def _copy_secret(self, source: Replica, target: Replica, key: Key) -> Wait[Key]:
+    def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it."""
-        name = self._with_token(target, lambda token: self.transport.begin(target, token))
-        try:
-            yield f"{target.name} generates a temporary key pair"
-            values, there = self._with_token(target, lambda token: self._create_key_pair(target, token, name))
-            yield f"{source.name} wraps {uri_of(key.identity)}"
-            parcel = self._with_token(source, lambda token: self._wrap(source, token, key, values, there))
-            yield f"{target.name} unwraps it"
-            self._with_token(target, lambda token: self._unwrap(target, token, name, parcel))
-        finally:
-            self._with_token(target, lambda token: self.transport.end(target, token, name))
+        with self.transport.reserved() as name:
+            with self._opened(step, "to") as (target, token):
+                self.transport.delete_leftovers(target, token)
+                self.transport.begin(target, token, name)
+            try:
+                yield f"{target.name} generates a temporary key pair"
+                with self._opened(step, "to") as (target, token):
+                    numbers, there = self.transport.create_key_pair(token, name), token.objects.describe()
+                yield f"{step.inputs['from']} wraps {uri_of(key.identity)}"
+                with self._opened(step, "from") as (source, token):
+                    _check_earlier_plan(step, token.objects.describe(), there)
+                    parcel = self._wrap(source, token, key, numbers, there)
+                yield f"{target.name} unwraps it"
+                with self._opened(step, "to") as (target, token):
+                    self._unwrap(target, token, name, parcel)
+            finally:
+                with self._opened(step, "to") as (target, token):
+                    self.transport.end(target, token, name)
         return parcel.listed
 
-    def _create_key_pair(
-        self, target: Replica, token: Token, name: TransportName
-    ) -> tuple[dict[str, bytes], TokenFacts]:
-        """Generate the key pair; return its public values and the target's description."""
-        self.transport.delete_leftovers(target, token, keep=name)
-        private = self.transport.create_key_pair(token, name)
-        return dict(token.objects.values(private)), token.objects.describe()
-
     def _wrap(
-        self, source: Replica, token: Token, key: Key, values: dict[str, bytes], there: TokenFacts
+        self, source: Replica, token: Token, key: Key, numbers: dict[str, bytes], there: TokenFacts
     ) -> _WrappedKey:
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
         self.transport.delete_leftovers(source, token)
         here = token.objects.describe()
         listed = _find_unchanged(token, key, source)
-        name = self.transport.begin(source, token)
-        try:
+        with self.transport.temporary(source, token) as name:
             between = self.transport.create_aes_key(token, name)
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
-            numbers = {part: values[part] for part in ("modulus", "public_exponent")}
             sealing = token.objects.create({**public, **numbers, "encrypt": False, "verify": False})
             hash_name = oaep_hash(here, there)
             sealed = token.uses.wrap(sealing, between, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
             return _WrappedKey(sealed, token.uses.wrap(between, listed, aes_key_wrap(here)).data, listed, hash_name)
-        finally:
-            self.transport.end(source, token, name)
 
     def _unwrap(self, target: Replica, token: Token, name: TransportName, parcel: _WrappedKey) -> None:
         """Unwrap the key with its original attributes; a copy that differs is deleted."""
         facts, listed = token.objects.describe(), parcel.listed
         _check_free(token, listed, target)
-        private = next(key for key in token.objects.find({"label": name.label, "id": name.key_id, "class": 3}))
-        between = self.transport.unwrap_aes_key(token, private, parcel.sealed, parcel.hash_name, name)
-        made = unwrap_key(token, between, parcel.data, aes_key_wrap(facts), copy_template(listed))
-        if listed.bits and made.bits and listed.bits != made.bits:
-            token.objects.destroy(made)
-            why = f"the copy has {made.bits} bits instead of {listed.bits}, because this token pads unwrapped keys"
-            raise Conflict(
-                f"cannot copy {listed.identity}", why, "copy only keys whose length is a multiple of 8 bytes"
-            )
-        if not _is_sensitive(token, made):
-            token.objects.destroy(made)
-            raise _not_sensitive(target, made, "create a new key on the target: hsmctl key generate")
+        between = self.transport.unwrap_aes_key(token, parcel.sealed, parcel.hash_name, name)
+        try:
+            copy = token.uses.unwrap(between, parcel.data, aes_key_wrap(facts), _template(token, listed))
+        except DeviceError as error:
+            if not (kept := restrictions_of(listed)):
+                raise
+            why = f"{error.why}; the copy must have {as_words(kept)}, which not every token supports"
+            raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
+        _check_copy(token, listed, copy)
 
-    def _create_public(self, source: Replica, target: Replica, key: Key) -> None:
-        def read(token: Token) -> tuple[Key, dict[str, bytes]]:
+    def _create_public(self, step: Step, key: Key) -> None:
+        with self._opened(step, "from") as (source, token):
             listed = _find_unchanged(token, key, source)
-            return listed, dict(token.objects.values(listed))
-
-        listed, values = self._with_token(source, read)
-
-        def create(token: Token) -> None:
+            values = token.objects.values(listed)
+        with self._opened(step, "to") as (target, token):
             _check_free(token, listed, target)
-            # CloudHSM has no keys that can be read without a login.
-            hidden = {"private": True} if listed.key_type and token.objects.describe().is_cloudhsm else {}
-            token.objects.create({**copy_template(listed), **values, **hidden})
+            _check_copy(token, listed, token.objects.create({**_template(token, listed), **values}))
 
-        self._with_token(target, create)
-
-    def _prove_equal(self, source: Replica, target: Replica, listed: Key) -> str:
-        """Check that both keys give the same answer to a challenge; the result is a text, also if a key cannot answer.
-
-        Raises:
-            Conflict: The answers differ; the copy is deleted.
-        """
-        nonce, wanted = secrets.token_bytes(NONCE_BYTES), {listed.identity}
-        readings = [
-            Reading(end, Ok(only_related(self._with_token(end, lambda token: token.prove(nonce, wanted)), listed)))
-            for end in (source, target)
-        ]
+    def _prove_equal(self, step: Step, listed: Key) -> str:
+        """Give both keys one challenge. The result is a text, also if a key cannot answer; empty if they differ."""
+        nonce, readings = secrets.token_bytes(NONCE_BYTES), []
+        for end in ("from", "to"):
+            with self._opened(step, end) as (replica, token):
+                readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {listed.identity}), listed))))
         verifier = self.verifier()
         here, there = (
             proof_in(reading, listed) for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
         )
         if ProofKind.DIGEST not in (here.kind, there.kind) or here.how != there.how:
             return f"not proved: {here.reason or there.reason or 'the tokens use different mechanisms'}"
-        if here.value != there.value:
-            self._with_token(target, lambda token: token.objects.destroy(_find_one(token, listed)))
-            raise Conflict(
-                f"cannot copy {listed.identity}", "the copy has another key value; it was deleted", "hsmctl key show"
-            )
-        return "both keys gave the same answer to one challenge"
+        return _PROVED if here.value == there.value else ""
 
-    def _listed(self, at: Replica, key: Key) -> Key | None:
-        found = self._with_token(at, lambda token: token.objects.find(_search_attributes(key)))
-        return next((each for each in found if each.identity == key.identity), None)
+    def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
+        return self.planned.opened(step.inputs, step.inputs[f"{end}_cluster"], _SECONDS, end)
 
-    def _with_token(self, at: Replica, work: Callable[[Token], T]) -> T:
-        return self.door.change([at], _SECONDS, lambda _, token: work(token))
+
+def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None:
+    """Plans of earlier versions cannot identify a token without a serial number, so check the direction again."""
+    if not step.inputs.keys() >= {"from_token", "to_token"} and is_software(there) and not is_software(here):
+        why = f"{step.inputs['to']} is a software token"
+        raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
+
+
+def _template(token: Token, listed: Key) -> dict[str, Value]:
+    return copy_template(listed, to_cloudhsm=token.objects.describe().is_cloudhsm)
+
+
+def _check_copy(token: Token, listed: Key, copy: Key, *, delete: bool = True) -> None:
+    """Check that a copy has the length of its original, and no more rights; otherwise delete it."""
+    if listed.bits and copy.bits and listed.bits != copy.bits:
+        why = f"the copy has {copy.bits} bits instead of {listed.bits}, because this token pads unwrapped keys"
+        hint = "copy only keys whose length is a multiple of 8 bytes"
+        raise rejected(token, copy, f"cannot copy {listed.identity}", why, hint, delete=delete)
+    narrowed(token, copy, _template(token, listed), delete=delete)
 
 
 def _find_unchanged(token: Token, key: Key, where: Replica) -> Key:
@@ -264,16 +267,6 @@ def _find_unchanged(token: Token, key: Key, where: Replica) -> Key:
     if key.material is not None and present.material != key.material:
         raise Conflict(f"{key.identity} on {where.name}", "it is not the key that was shown", "start the command again")
     return present
-
-
-def _is_sensitive(token: Token, copy: Key) -> bool:
-    """Whether a copy is sensitive like its original, after a second attempt to make it so."""
-    return "sensitive" in with_protection(token, copy, {"sensitive": True}).attributes
-
-
-def _not_sensitive(target: Replica, copy: Key, way_out: str) -> Conflict:
-    why = f"{target.name} does not keep unwrapped keys sensitive, so every logged-in user could read the value"
-    return Conflict(f"cannot copy {copy.identity}", why, way_out)
 
 
 def _find_one(token: Token, key: Key) -> Key:

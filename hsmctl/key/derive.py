@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.change.ports import Journal
 from hsmctl.key.import_export import check_name_is_free
+from hsmctl.key.new_keys import narrowed
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
 from hsmctl.key.use_errors import explained_use
 from hsmctl.token.rules.key import KeyKind, ObjectClass
@@ -111,6 +112,6 @@ class KeyDerive:
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
             self.journal.append("key-derive", {**fields, "mechanism": how.name, "break_glass": break_glass})
             with explain_unsupported(token, f"{replica.name} does not support HKDF", [how.name], DERIVES):
-                return token.uses.derive(key, how, template)
+                return narrowed(token, token.uses.derive(key, how, template), template)
 
         return self.door.change(replicas, seconds, work)

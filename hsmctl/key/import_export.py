@@ -12,6 +12,7 @@ from hsmctl.base.pem import binary_of
 from hsmctl.change.ports import Journal
 from hsmctl.key.import_errors import explain_unsupported_type, missing_attributes_error
 from hsmctl.key.key_pairs import KeyPairs
+from hsmctl.key.new_keys import narrowed
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
 from hsmctl.key.transport_keys import (
@@ -19,7 +20,6 @@ from hsmctl.key.transport_keys import (
     aes_key_wrap,
     by_token_name,
     parse_wrapped_file,
-    unwrap_key,
     wrapped_file,
 )
 from hsmctl.key.use_errors import explained_use
@@ -68,7 +68,7 @@ class KeyMove:
 
         Raises:
             UsageError: The requested attributes contradict each other (`import_attributes`).
-            Conflict: The label or id is already in use.
+            Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
             DeviceError: The token refused.
         """
         template = import_template(imported, wanted)
@@ -146,7 +146,7 @@ class KeyMove:
         """Create a key from wrapped data.
 
         Raises:
-            Conflict: The label or id is already in use.
+            Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
             DeviceError: The token cannot unwrap the data.
         """
         number = next(number for number, each in KINDS.items() if each is kind)
@@ -165,11 +165,12 @@ class KeyMove:
             how, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), binary_of(data))
             try:
                 with explained_use(token, "unwrap", unwrapping, how):
-                    return unwrap_key(token, unwrapping, wrapped, how, template)
+                    made = token.uses.unwrap(unwrapping, wrapped, how, template)
             except DeviceError as error:
                 if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
                     raise
                 raise missing_attributes_error(replica, kind, error) from error
+            return narrowed(token, made, template)
 
         return self.door.change(replicas, seconds, work)
 
@@ -203,7 +204,7 @@ class KeyMove:
     def _created(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
         template = {**template, **_token_key_type(token, template)}
         try:
-            return token.objects.create(template)
+            return narrowed(token, token.objects.create(template), template)
         except DeviceError as error:
             explain_unsupported_type(replica, token, KINDS.get(int(imported.template.get("key_type", -1))), error)
             if not imported.wrapped_form or error.ckr not in _NO_PLAINTEXT:
@@ -215,17 +216,13 @@ class KeyMove:
         facts = token.objects.describe()
         wrap, hash_name = aes_key_wrap(facts), oaep_hash(facts)
         kept = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
-        with self.transport.pair(replica, token) as private:
-            values = token.objects.values(private)
+        with self.transport.temporary(replica, token) as name:
+            values = self.transport.create_key_pair(token, name)
             sealed, data = self.formats.seal(
                 values["modulus"], values["public_exponent"], hash_name, imported.wrapped_form
             )
-            name = self.transport.begin(replica, token)
-            try:
-                between = self.transport.unwrap_aes_key(token, private, sealed, hash_name, name)
-                return unwrap_key(token, between, data, wrap, kept)
-            finally:
-                self.transport.end(replica, token, name)
+            between = self.transport.unwrap_aes_key(token, sealed, hash_name, name)
+            return narrowed(token, token.uses.unwrap(between, data, wrap, kept), kept)
 
 
 _KIND = ("class", "key_type")

@@ -11,6 +11,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.ports import Clock
 from hsmctl.change.ports import Journal
 from hsmctl.key.import_errors import generate_or_explain
+from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.token.ports import Login, Tokens
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
@@ -86,7 +87,7 @@ class KeyService:
         Raises:
             UsageError: CloudHSM does not support such a key.
             Denied: The context does not allow changes, or the login was refused.
-            Conflict: An object with this label or id exists, or there is no replica.
+            Conflict: An object with this label or id exists, there is no replica, or the key got more rights.
         """
         check_spec(spec)
         break_glass = self.guard()
@@ -110,7 +111,7 @@ class KeyService:
         try:
             with self.tokens.open(replica, login, deadline) as token:
                 asked = True
-                return generate_or_explain(replica, token, spec)
+                return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
         except HsmctlError as error:
             unknown = asked and isinstance(error, Unreachable)
             kind = "key-generate-unknown" if unknown else "key-not-generated"

@@ -11,6 +11,7 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Step
 from hsmctl.key.list_and_generate import KeyService
+from hsmctl.key.planned_tokens import token_uses
 from hsmctl.key.rules.copy_rules import identities_of_inputs
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Replica
@@ -31,7 +32,7 @@ class ReplicationCheck:
     @property
     def runners(self) -> Mapping[Action, Runner]:
         """How to run the steps of `copy_rules.arrival_step`."""
-        return {Action.WAIT_KEYS: Runner(run=self._run)}
+        return {Action.WAIT_KEYS: Runner(run=self._run, uses=token_uses)}
 
     def _run(self, step: Step, _: Found) -> Wait[Found]:
         """Find the HSMs that list the keys.

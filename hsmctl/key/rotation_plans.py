@@ -18,8 +18,11 @@ from hsmctl.change.rules.operation import Found
 from hsmctl.change.rules.plan import Action, Plan, Precondition, Step
 from hsmctl.key.change_plans import ChangeScope, KeyChange
 from hsmctl.key.list_and_generate import KeyService
+from hsmctl.key.new_keys import narrowed_to_spec
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import create_step, new_identities, spec_of_inputs
 from hsmctl.key.rules.copy_rules import CopyEnd, arrival_step
+from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.ports import Token
 from hsmctl.token.rules.key import PAIRED, SIZES, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
@@ -35,7 +38,6 @@ _KINDS = {
     "GENERIC": KeyKind.GENERIC,
     "EDWARDS": KeyKind.ED25519,
 }
-_KEPT = (*USES, "wrap_with_trusted")
 _OTHER_HALF = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
 _HELD = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
@@ -48,7 +50,7 @@ class KeyRotate:
     journal: Journal
     change: KeyChange
     key: Callable[[], KeyService]
-    place: Callable[[str, str | None], Replica]
+    planned: PlannedTokens
     seconds: float
     """The time limit for creating a key."""
 
@@ -59,17 +61,15 @@ class KeyRotate:
             Conflict: No key matches, hsmctl cannot create a key of its type or size, or it has no uses.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeySpec, tuple[Key, ...]]:
+        def look(replica: Replica, token: Token) -> tuple[Replica, Step, Key, tuple[Key, ...]]:
             key = find_one(token, name, _HELD, replica.name)
             spec = replacement_spec(token, key, label)
-            return replica, key, spec, token.objects.find({"label": spec.label})
+            step = create_step(spec, key, self.planned.inputs(replica, token))
+            return replica, step, key, token.objects.find({"label": spec.label})
 
-        replica, old, spec, taken = self.door.look(scope.replicas, seconds, look)
-        new = [Key(identity=each, key_type="") for each in new_identities(spec)]
-        steps = (
-            create_step(spec, old, replica.name),
-            *arrival_step(new, CopyEnd(replica=replica, cluster_id=scope.cluster_id)),
-        )
+        replica, create, old, taken = self.door.look(scope.replicas, seconds, look)
+        new = [Key(identity=each, key_type="") for each in new_identities(spec_of_inputs(create.inputs))]
+        steps = (create, *arrival_step(new, CopyEnd(replica=replica, cluster_id=scope.cluster_id)))
         why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}" if taken else ""
         free = Precondition(
             what=f"the label {label} is free", holds=not taken, why=why, way_out="choose another --label"
@@ -86,24 +86,24 @@ class KeyRotate:
     @property
     def runners(self) -> Mapping[Action, Runner]:
         """How to run the steps of these plans."""
-        return {Action.MAKE_KEY: Runner(run=self._make, look=self._look)}
+        return {Action.MAKE_KEY: Runner(run=self._make, look=self._look, uses=token_uses)}
 
     def _make(self, step: Step, found: Found) -> Wait[Found]:
-        spec, replica = spec_of_inputs(step.inputs), self.place(step.inputs["on"], found.get("cluster_id"))
+        spec = spec_of_inputs(step.inputs)
         yield f"creating {text(spec.label)}"
-        self.key().generate([replica], spec, seconds=self.seconds)
+        with self.planned.opened(step.inputs, found.get("cluster_id"), self.seconds) as (replica, _):
+            replicas = [replica]
+        self.key().generate(replicas, spec, seconds=self.seconds)
         return {"made": uri_of(new_identities(spec)[0])}
 
     def _look(self, step: Step, found: Found) -> Found | None:
-        """Check by id and label whether the key was created, and record it in the journal."""
-        spec, replica = spec_of_inputs(step.inputs), self.place(step.inputs["on"], found.get("cluster_id"))
-
-        def look(_: Replica, token: Token) -> bool:
-            listed = {key.identity for key in token.objects.find({"label": spec.label, "id": spec.key_id})}
-            return listed >= {*new_identities(spec)}
-
-        if not self.door.look([replica], self.seconds, look):
-            return None
+        """Check by id and label whether the key was created, check its rights, and record it in the journal."""
+        spec = spec_of_inputs(step.inputs)
+        with self.planned.opened(step.inputs, found.get("cluster_id"), self.seconds) as (replica, token):
+            listed = token.objects.find({"label": spec.label, "id": spec.key_id})
+            made = [key for key in listed if key.identity in new_identities(spec)]
+            if len(narrowed_to_spec(token, made, spec)) < len(new_identities(spec)):
+                return None
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
 
@@ -130,13 +130,19 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
 
 
 def _attributes(token: Token, key: Key, kind: KeyKind) -> dict[str, dict[str, bool]]:
-    """The uses of a key and of its public key."""
-    uses = {name: True for name in _KEPT if name in key.attributes}
+    """The uses and restrictions of a key and of its public key."""
+    own = _rights(key)
     if kind not in PAIRED:
-        return {"secret": uses}
+        return {"secret": own}
     wanted = {"id": key.identity.key_id} if key.identity.key_id else {"label": key.identity.label}
     halves = token.objects.find({"class": 2, **wanted})
-    public = {name: True for name in USES if any(name in half.attributes for half in halves)}
-    if not halves:
-        public = {other: True for use, other in _OTHER_HALF.items() if use in uses}
-    return {"private": uses, "public": public}
+    named_alike = [half for half in halves if half.identity.label == key.identity.label]
+    if len(halves := tuple(named_alike) or halves) == 1:
+        return {"private": own, "public": _rights(halves[0])}
+    fitting = (other for use, other in _OTHER_HALF.items() if use in own)
+    public = {use: True for use in fitting if all(use in half.attributes for half in halves)}
+    return {"private": own, "public": public}
+
+
+def _rights(key: Key) -> dict[str, bool]:
+    return {**{use: True for use in USES if use in key.attributes}, **restrictions_of(key)}

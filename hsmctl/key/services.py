@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
 
 from hsmctl.base.ports import Clock
 from hsmctl.change.operations import Playbook
@@ -22,6 +24,7 @@ from hsmctl.key.issuer import CertificateIssuer
 from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.list_and_generate import KeyService
+from hsmctl.key.planned_tokens import PlannedTokens
 from hsmctl.key.replication_check import ReplicationCheck
 from hsmctl.key.rotation_plans import KeyRotate
 from hsmctl.key.signatures import KeyUse
@@ -81,6 +84,8 @@ class KeyAccess:
     holds: Callable[[], Holds]
     history: Callable[[], History]
     key: Callable[[], KeyService]
+    lock_folder: Path
+    """The folder of this machine's lock files."""
     time_limit: float | None
     """That of the command, which also limits each step of a change."""
 
@@ -88,16 +93,24 @@ class KeyAccess:
 def key_services(access: KeyAccess) -> KeyServices:
     """The services over one context."""
     from hsmctl.key.io.certificates import CryptographyCertificates
+    from hsmctl.key.io.claims import claim
     from hsmctl.key.io.key_files import CryptographyFormats
     from hsmctl.token.io.ecdsa import CryptographyVerifier
 
     clock, journal, guard, login = access.clock, access.journal, access.guard, access.login
     door, formats = TokenOpener(clock=clock, tokens=access.tokens, login=login), CryptographyFormats()
-    seconds, transport = access.time_limit or _STEP_SECONDS, KeyTransport(journal=journal)
+    seconds, planned = access.time_limit or _STEP_SECONDS, PlannedTokens(door=door, place=access.replica)
+    transport = KeyTransport(journal=journal, claim=partial(claim, access.lock_folder), user=lambda at: login(at).user)
     attributes = KeyAttributes(console=access.console, login=login, seconds=seconds)
     lint = KeyLinter(clock=clock, journal=journal, history=access.history, console=access.console, login=login)
     change = KeyChange(
-        clock=clock, door=door, journal=journal, attributes=attributes, holds=access.holds, origins=lint.origins
+        clock=clock,
+        door=door,
+        planned=planned,
+        journal=journal,
+        attributes=attributes,
+        holds=access.holds,
+        origins=lint.origins,
     )
     maker = CryptographyCertificates(clock)
     pairs = KeyPairs(formats=formats, maker=maker)
@@ -110,17 +123,15 @@ def key_services(access: KeyAccess) -> KeyServices:
         encryption=KeyEncryption(door=door),
         derive=KeyDerive(door=door, journal=journal, guard=guard),
         move=KeyMove(door=door, journal=journal, formats=formats, pairs=pairs, transport=transport, guard=guard),
-        copy=KeyCopy(clock=clock, door=door, transport=transport, verifier=CryptographyVerifier, place=access.replica),
+        copy=KeyCopy(clock=clock, door=door, transport=transport, verifier=CryptographyVerifier, planned=planned),
         arrival=ReplicationCheck(key=access.key, place=access.replica, beside=access.cluster_replicas),
         bench=KeyBench(door=door, journal=journal, guard=guard),
         lint=lint,
         changing=KeyChangeRunners(
-            clock=clock, door=door, journal=journal, attributes=attributes, place=access.replica, seconds=seconds
+            clock=clock, planned=planned, journal=journal, attributes=attributes, seconds=seconds
         ),
         change=change,
-        rotate=KeyRotate(
-            door=door, journal=journal, change=change, key=access.key, place=access.replica, seconds=seconds
-        ),
+        rotate=KeyRotate(door=door, journal=journal, change=change, key=access.key, planned=planned, seconds=seconds),
         certificates=certificates,
         issuer=CertificateIssuer(certificates=certificates, journal=journal),
     )

@@ -2,29 +2,32 @@
 
 They are written to the journal before they exist, and deleted after each copy.
 
-A transport key is found only by its random id and label from the journal, so that no other key is ever deleted. One
-that a killed process left behind is deleted at the start of the next copy to or from its token.
+A transport key is found only by its random id and label from the journal, so that no other key is ever deleted. A
+command claims its transport keys while it runs. Those that nobody claims were left by a killed process; they are
+deleted at the start of the next copy or import on their token.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 
-from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
+from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.change.ports import Journal
+from hsmctl.key.new_keys import narrowed
 from hsmctl.token.ports import Token, Value
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, TokenFacts
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import TransportName
-from hsmctl.token.token_opener import permanent_identity
+from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _RSA_BITS = "3072"
 _KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRAP_PAD")
 """The names of AES key wrap with padding (RFC 5649). CloudHSM's is first: it lists standard ones and refuses them."""
+_GONE = frozenset(f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,19 +35,38 @@ class KeyTransport:
     """Creates and deletes transport keys."""
 
     journal: Journal
+    claim: Callable[[bytes], AbstractContextManager[bool]]
+    """Claims the keys with this id while the context lasts; yields False if a running command has claimed them."""
+    user: Callable[[Replica], str]
+    """The user who logs in; the users of a cluster do not see each other's keys."""
 
-    def delete_leftovers(self, replica: Replica, token: Token, keep: TransportName | None = None) -> int:
-        """Delete transport keys that earlier runs left on this token, except `keep`; return the number of objects."""
-        # The oldest records have the token's name in the context.
-        places = {replica.name, permanent_identity(replica, token)}
-        left = [name for place, name in self._left() if place in places and name != keep]
-        return sum(self.end(replica, token, name) for name in left)
+    def delete_leftovers(self, replica: Replica, token: Token) -> int:
+        """Delete the transport keys that ended runs left on this token; return the number of objects."""
+        deleted = 0
+        for name in self._left(replica, token):
+            with self.claim(name.key_id) as abandoned:
+                try:
+                    deleted += self.end(replica, token, name) if abandoned else 0
+                except DeviceError as error:
+                    self._record("transport-left", replica, name, error=str(error))
+        return deleted
 
-    def begin(self, replica: Replica, token: Token) -> TransportName:
-        """Choose a name, and write it to the journal before any object has it."""
+    @contextmanager
+    def reserved(self) -> Iterator[TransportName]:
+        """A new name, whose keys no other command of this machine deletes while the context lasts."""
         name = TransportName.fresh()
-        self._record("transport-made", replica, name, place=permanent_identity(replica, token))
-        return name
+        with self.claim(name.key_id):
+            try:
+                yield name
+            except DeviceError as error:
+                if error.ckr not in _GONE:
+                    raise
+                raise _vanished("a transport key or the key itself") from error
+
+    def begin(self, replica: Replica, token: Token, name: TransportName) -> None:
+        """Write a reserved name to the journal, before any object has it."""
+        user = {"user": self.user(replica)} if replica.realm else {}
+        self._record("transport-made", replica, name, place=exact_identity(replica, token), **user)
 
     def end(self, replica: Replica, token: Token, name: TransportName) -> int:
         """Delete all objects with this name; return their number."""
@@ -55,20 +77,25 @@ class KeyTransport:
         return len(found)
 
     @contextmanager
-    def pair(self, replica: Replica, token: Token) -> Iterator[Key]:
-        """An RSA key pair that exists only inside the context; yields the private key, which can only unwrap."""
-        name = self.begin(replica, token)
-        try:
-            yield self.create_key_pair(token, name)
-        finally:
-            self._delete_or_record(replica, token, name)
+    def temporary(self, replica: Replica, token: Token) -> Iterator[TransportName]:
+        """A name for keys that exist only inside the context."""
+        with self.reserved() as name:
+            self.begin(replica, token, name)
+            try:
+                yield name
+            finally:
+                self.end(replica, token, name)
 
-    def create_key_pair(self, token: Token, name: TransportName) -> Key:
-        """Generate an RSA key pair, and return the private key, which can only unwrap."""
+    def create_key_pair(self, token: Token, name: TransportName) -> dict[str, bytes]:
+        """Generate an RSA key pair for wrapping; return its modulus and public exponent."""
         attributes = {"private": {"unwrap": True}, "public": {"wrap": True}}
         spec = KeySpec(kind=KeyKind.RSA, size=_RSA_BITS, label=name.label, key_id=name.key_id, attributes=attributes)
-        made = token.generate(spec)
-        return next(key for key in made if key.identity.object_class is ObjectClass.PRIVATE)
+        private = next(key for key in token.generate(spec) if key.identity.object_class is ObjectClass.PRIVATE)
+        values = token.objects.values(narrowed(token, private, {"sensitive": True, "extractable": False}))
+        try:
+            return {part: values[part] for part in ("modulus", "public_exponent")}
+        except KeyError:
+            raise _vanished("the transport key") from None
 
     def create_aes_key(self, token: Token, name: TransportName) -> Key:
         """Generate an AES key that can wrap and is extractable."""
@@ -80,10 +107,13 @@ class KeyTransport:
             extractable=True,
             attributes={"secret": {"wrap": True}},
         )
-        return token.generate(spec)[0]
+        return narrowed(token, token.generate(spec)[0], {"sensitive": True})
 
-    def unwrap_aes_key(self, token: Token, by: Key, sealed: bytes, hash_name: str, name: TransportName) -> Key:
-        """Unwrap the AES key that was wrapped with RSA-OAEP; it can only unwrap."""
+    def unwrap_aes_key(self, token: Token, sealed: bytes, hash_name: str, name: TransportName) -> Key:
+        """Unwrap an AES key with the key pair of this name; raises Conflict if the pair is gone."""
+        private = token.objects.find({"label": name.label, "id": name.key_id, "class": 3})
+        if not private:
+            raise _vanished("the transport key")
         template: dict[str, Value] = {
             "class": 4,
             "key_type": 0x1F,
@@ -92,22 +122,18 @@ class KeyTransport:
             "unwrap": True,
         }
         hidden = {"sensitive": True, "extractable": False, "private": True}
-        return unwrap_key(token, by, sealed, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name), {**template, **hidden})
+        how = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
+        return narrowed(token, token.uses.unwrap(private[0], sealed, how, {**template, **hidden}), {"sensitive": True})
 
-    def _delete_or_record(self, replica: Replica, token: Token, name: TransportName) -> None:
-        """Delete all objects with this name; if that fails, the journal keeps it for the next run."""
-        try:
-            self.end(replica, token, name)
-        except HsmctlError as error:
-            self._record("transport-left", replica, name, error=str(error))
-
-    def _left(self) -> list[tuple[str, TransportName]]:
-        """Transport keys whose deletion is not recorded, with their tokens."""
-        made: dict[str, tuple[str, TransportName]] = {}
+    def _left(self, replica: Replica, token: Token) -> list[TransportName]:
+        """The transport keys of this token and user whose deletion is not recorded."""
+        # Older records have the token's permanent identity, the oldest its name in the context.
+        places = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
+        made: dict[str, TransportName] = {}
         for record in self.journal.records():
             if record.get("kind") == "transport-made":
-                name = TransportName.of(bytes.fromhex(str(record["id"])))
-                made[str(record["id"])] = str(record["place"]), name
+                if record["place"] in places and record.get("user") in (None, self.user(replica)):
+                    made[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))
             elif record.get("kind") == "transport-gone":
                 made.pop(str(record["id"]), None)
         return list(made.values())
@@ -116,28 +142,9 @@ class KeyTransport:
         self.journal.append(kind, {"on": replica.name, "id": name.key_id.hex(), **more})
 
 
-def unwrap_key(token: Token, by: Key, data: bytes, how: Mechanism, template: Mapping[str, Value]) -> Key:
-    """Create a token key from wrapped data, with its protection restored (`with_protection`)."""
-    return with_protection(token, token.uses.unwrap(by, data, how, template), template)
-
-
-def with_protection(token: Token, key: Key, template: Mapping[str, Value]) -> Key:
-    """Make a key sensitive or not extractable if the template requires that and the token ignored it.
-
-    openCryptoki makes every unwrapped key extractable and not sensitive. If the token does not allow the change either,
-    the key is returned as it is, and the caller has to check it.
-    """
-    closing = {
-        name: value
-        for name, value in (("sensitive", True), ("extractable", False))
-        if template.get(name) is value and (name in key.attributes) is not value
-    }
-    if not closing:
-        return key
-    try:
-        return token.objects.change(key, closing)
-    except DeviceError:
-        return key
+def _vanished(which: str) -> Conflict:
+    why = "another program or machine has deleted it while it was in use"
+    return Conflict(f"{which} is gone", why, "run the command again, or resume its operation")
 
 
 def aes_key_wrap(facts: TokenFacts) -> Mechanism:

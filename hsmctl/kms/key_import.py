@@ -17,6 +17,7 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.ports import Journal
 from hsmctl.change.rules.operation import Found, OperationFailed
 from hsmctl.change.rules.plan import Action, Effect, Plan, Step
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.key.services import KeyServices
@@ -49,6 +50,8 @@ class ImportSource:
     """The hash for RSA-OAEP that the token supports."""
     public: bytes
     """The public key, DER; empty if the token shows none."""
+    token: Mapping[str, str]
+    """The inputs by which a step finds the token again."""
 
     @property
     def algorithm(self) -> str:
@@ -75,7 +78,8 @@ class KmsImport:
             key = find_one(token, name, (ObjectClass.SECRET, ObjectClass.PRIVATE), replica.name)
             key_spec(key)
             hash_name = oaep_hash(token.objects.describe())
-            return ImportSource(replica=replica, key=key, hash=hash_name, public=self._public(token, key))
+            public, inputs = self._public(token, key), self._planned.inputs(replica, token)
+            return ImportSource(replica=replica, key=key, hash=hash_name, public=public, token=inputs)
 
         return self.tokens().door.look(replicas, seconds, look)
 
@@ -102,7 +106,14 @@ class KmsImport:
 
     def runners(self) -> Mapping[Action, Runner]:
         """The runner of each action; KMS accepts the same material again."""
-        return {Action.IMPORT_KMS_KEY: Runner(self._import, repeat), Action.CHECK_KMS_KEY: Runner(self._check)}
+        return {
+            Action.IMPORT_KMS_KEY: Runner(self._import, repeat, uses=token_uses),
+            Action.CHECK_KMS_KEY: Runner(self._check),
+        }
+
+    @property
+    def _planned(self) -> PlannedTokens:
+        return PlannedTokens(door=self.tokens().door, place=self.place)
 
     def _plan(
         self, source: ImportSource, name: str, subject: str, steps: tuple[Step, ...], expires: datetime | None
@@ -122,7 +133,7 @@ class KmsImport:
         key_id, inputs = key_id_of(step, found), step.inputs
         parameters = self.keys.import_parameters(key_id, inputs["algorithm"])
         yield f"wrapping the key on {inputs['on']}"
-        with self.tokens().door.opened([self.place(inputs["on"], inputs["realm"] or None)], _SECONDS) as (at, token):
+        with self._planned.opened(inputs, inputs["realm"], _SECONDS) as (at, token):
             wrapped = self._wrapped(at, token, _unchanged(token, key_of_inputs(inputs)), parameters, inputs["hash"])
         expires = datetime.fromisoformat(inputs["expires"]) if inputs["expires"] else None
         self.keys.import_material(key_id, parameters.token, wrapped, expires)
@@ -133,16 +144,13 @@ class KmsImport:
         """The wrapped key; the temporary keys on the token are deleted, also after an interrupted run."""
         transport, oaep = self.tokens().move.transport, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
         transport.delete_leftovers(at, token)
-        name = transport.begin(at, token)
-        try:
+        with transport.temporary(at, token) as name:
             numbers = {"modulus": kms.modulus, "public_exponent": kms.exponent}
             public = token.objects.create({**_WRAPS_ONLY, **numbers, "label": name.label, "id": name.key_id})
             if key.identity.object_class is ObjectClass.SECRET:
                 return token.uses.wrap(public, key, oaep).data
             between, padded = transport.create_aes_key(token, name), aes_key_wrap(token.objects.describe())
             return token.uses.wrap(public, between, oaep).data + token.uses.wrap(between, key, padded).data
-        finally:
-            transport.end(at, token, name)
 
     def _check(self, step: Step, found: Found) -> Wait[Found]:
         yield from ()
@@ -159,7 +167,7 @@ def _import_steps(source: ImportSource, expires: datetime | None, target: Mappin
     wrap = Step(
         action=Action.IMPORT_KMS_KEY,
         says=f"wrap {source.key.identity} on {at.name} ({source.algorithm}) and import it",
-        inputs={**target, **key_inputs(source.key), **how, "on": at.name, "realm": at.realm or ""},
+        inputs={**target, **key_inputs(source.key), **how, **source.token, "realm": at.realm or ""},
         permissions=("kms:GetParametersForImport", "kms:ImportKeyMaterial"),
     )
     check = Step(

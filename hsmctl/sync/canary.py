@@ -1,7 +1,7 @@
 """Test keys that check replication: create a key, wait until every replica lists it, destroy it.
 
 Each key is journaled before it is created. Only a journaled key is destroyed: exactly one object with its label and id,
-read again just before. If a run is interrupted or killed, the next run destroys its keys.
+read again just before. If a run is interrupted or killed, the next run there destroys its keys.
 """
 
 from __future__ import annotations
@@ -84,7 +84,8 @@ class CanaryService:
         cleared = tuple(self._destroy_leftovers(ready))
         makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]
         flown = tuple([self._test_key(maker, ready, seconds) for maker in makers])
-        return CanaryRun(canaries=flown, cleared=cleared, left=tuple(name.label.decode() for name in self._leftovers()))
+        left = tuple(name.label.decode() for name in self._leftovers(ready))
+        return CanaryRun(canaries=flown, cleared=cleared, left=left)
 
     def _check_user(self, replica: Replica) -> None:
         """Refuse a user who has other keys, because a mistake could destroy them."""
@@ -105,7 +106,8 @@ class CanaryService:
         name = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
         spec = KeySpec(kind=KeyKind.AES, size="256", label=name.label, key_id=name.key_id)
         login, began = self.login(maker), self.clock.monotonic()
-        self.journal.append(_MADE, {"label": name.label.hex(), "id": name.key_id.hex(), "on": maker.name})
+        where = {"on": maker.name, "place": maker.realm or maker.name}
+        self.journal.append(_MADE, {"label": name.label.hex(), "id": name.key_id.hex(), **where})
         try:
             with self.tokens.open(maker, login, began + seconds) as token:
                 token.generate(spec)
@@ -131,15 +133,17 @@ class CanaryService:
 
     def _destroy_leftovers(self, replicas: Sequence[Replica]) -> Iterator[str]:
         """Destroy the test keys of earlier runs; yields their labels."""
-        for name in self._leftovers():
+        for name in self._leftovers(replicas):
             if self._destroy(name, replicas):
                 yield name.label.decode()
 
-    def _leftovers(self) -> list[Identity]:
-        """The journaled test keys that may still exist, oldest first."""
+    def _leftovers(self, replicas: Sequence[Replica]) -> list[Identity]:
+        """The journaled test keys that may still exist on these replicas, oldest first."""
+        # Older records have no place.
+        places = {None, *(replica.realm or replica.name for replica in replicas)}
         owed: dict[Identity, None] = {}
         for record in self.journal.records():
-            if record.get("kind") in (_MADE, _GONE):
+            if record.get("kind") in (_MADE, _GONE) and record.get("place") in places:
                 name = _named(record)
                 if record["kind"] == _MADE:
                     owed[name] = None

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import cache
 from typing import TypeVar
 
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
@@ -143,6 +145,18 @@ def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead:
 def permanent_identity(replica: Replica, token: Token) -> str:
     """The token's permanent identity (`Replica.lasting`), by its serial number if it is not part of a cluster."""
     return replica.lasting("" if replica.realm else token.objects.describe().serial)
+
+
+def exact_identity(replica: Replica, token: Token) -> str:
+    """As `permanent_identity`; a token without a serial number, such as NSS, is identified by its address."""
+    known = permanent_identity(replica, token)
+    return f"the address {_address_digest(replica.address)}" if known == replica.name != replica.realm else known
+
+
+@cache
+def _address_digest(address: str) -> str:
+    """A short and slow digest, because an address holds the token's environment, which may have secrets."""
+    return hashlib.pbkdf2_hmac("sha256", address.encode(), b"hsmctl token address", 200_000, 4).hex()
 
 
 def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), where: str = "") -> Key:

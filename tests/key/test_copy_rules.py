@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 import pytest
 
-from hsmctl.key.rules.copy_rules import CopyEnd, TokenContent, check_direction, check_keys, copy_template
+from hsmctl.change.rules.plan import Plan
+from hsmctl.key.rules.copy_rules import (
+    CopyEnd,
+    TokenContent,
+    check_direction,
+    check_keys,
+    copy_step,
+    copy_template,
+    with_serials,
+)
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -72,3 +83,12 @@ def test_a_copy_is_never_trusted_and_has_only_the_originals_uses() -> None:
     assert template["encrypt"] is True
     assert template["sensitive"] is True
     assert not any(template[use] for use in ("decrypt", "sign", "verify", "wrap", "unwrap", "derive"))
+
+
+def test_a_step_of_an_earlier_version_is_tied_to_the_serial_numbers_of_its_plan() -> None:
+    target = CopyEnd(replica=Replica(name="to"), serial="2")
+    step, must = copy_step(KEY, FROM, target, {}), check_direction(FROM, target, HARD, OTHER)
+    plan = Plan(
+        title="", region="", account="", made_at=datetime.now(UTC), cluster_id=None, steps=(step,), preconditions=must
+    )
+    assert with_serials(step, plan).inputs == {**step.inputs, "from_token": "1", "to_token": "2"}

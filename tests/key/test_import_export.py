@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import cast
 
@@ -65,7 +65,7 @@ def move(ckr: str = "") -> KeyMove:
     journal = MemoryJournal()
     tokens: Tokens = OneToken(ckr)
     door = TokenOpener(clock=FakeClock(), tokens=tokens, login=lambda _: Login("user", Secret("pin")))
-    transport = KeyTransport(journal=journal)
+    transport = KeyTransport(journal=journal, claim=lambda _: nullcontext(enter_result=True), user=str)
     formats = CryptographyFormats()
     pairs = KeyPairs(formats=formats, maker=CryptographyCertificates(door.clock))
     return KeyMove(door=door, pairs=pairs, journal=journal, formats=formats, transport=transport, guard=lambda: None)

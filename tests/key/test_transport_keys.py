@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
-from token_fake import FakeObjects, FakeUses
+from token_fake import FakeObjects
 from world import MemoryJournal, aes
 
-from hsmctl.base.errors import Conflict, DeviceError
-from hsmctl.key.transport_keys import KeyTransport, by_token_name, parse_wrapped_file, unwrap_key, wrapped_file
-from hsmctl.token.ports import Template, Token
+from hsmctl.base.errors import Conflict
+from hsmctl.key.io.claims import claim
+from hsmctl.key.transport_keys import KeyTransport, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.token.ports import Token
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -76,14 +79,19 @@ class Vault(FakeObjects):
         return replace(super().describe(), serial=self._serial)
 
 
-def left_on(vault: Vault, transport: KeyTransport) -> None:
+def command(journal: MemoryJournal, locks: Path, user: str = "app") -> KeyTransport:
+    return KeyTransport(journal=journal, claim=partial(claim, locks), user=lambda _: user)
+
+
+def left_on(vault: Vault, transport: KeyTransport, replica: Replica = ALPHA) -> None:
     """Stop a run between creating and deleting a transport key."""
-    name = transport.begin(ALPHA, vault.token)
-    vault.create({"class": 4, "key_type": 0x1F, "label": name.label, "id": name.key_id})
+    with transport.reserved() as name:
+        transport.begin(replica, vault.token, name)
+        vault.create({"class": 4, "key_type": 0x1F, "label": name.label, "id": name.key_id})
 
 
-def test_leftover_keys_are_searched_only_on_their_own_token() -> None:
-    transport, mine, other = KeyTransport(journal=MemoryJournal()), Vault("1111"), Vault("2222")
+def test_leftover_keys_are_searched_only_on_their_own_token(tmp_path: Path) -> None:
+    transport, mine, other = command(MemoryJournal(), tmp_path), Vault("1111"), Vault("2222")
     left_on(mine, transport)
     assert transport.delete_leftovers(ALPHA, other.token) == 0
     assert transport.delete_leftovers(ALPHA, mine.token) == 1
@@ -91,12 +99,39 @@ def test_leftover_keys_are_searched_only_on_their_own_token() -> None:
     assert transport.delete_leftovers(ALPHA, mine.token) == 0
 
 
-def test_leftover_keys_of_old_records_are_found_by_token_name() -> None:
+def test_leftover_keys_are_not_forgotten_by_a_namesake_or_another_user(tmp_path: Path) -> None:
+    journal, mine, other = MemoryJournal(), Vault("0000"), Vault("0000")
+    member = replace(ALPHA, realm="cluster-a")
+    for replica, stranger, user in ((ALPHA, replace(ALPHA, address="module:/b.so"), "app"), (member, member, "ops")):
+        left_on(mine, command(journal, tmp_path), replica)
+        assert command(journal, tmp_path, user).delete_leftovers(stranger, other.token) == 0
+        assert command(journal, tmp_path).delete_leftovers(replica, mine.token) == 1
+
+
+def test_leftover_keys_of_old_records_are_found_by_token_name(tmp_path: Path) -> None:
     journal, vault = MemoryJournal(), Vault("1111")
-    transport = KeyTransport(journal=journal)
+    transport = command(journal, tmp_path)
     left_on(vault, transport)
     journal.written = [{**record, "place": "alpha"} for record in journal.written]
     assert transport.delete_leftovers(ALPHA, vault.token) == 1
+
+
+def test_the_keys_of_a_running_command_are_kept(tmp_path: Path) -> None:
+    journal, vault = MemoryJournal(), Vault("1111")
+    with command(journal, tmp_path).temporary(ALPHA, vault.token) as name:
+        made = vault.create({"class": 4, "key_type": 0x1F, "label": name.label, "id": name.key_id})
+        for _ in range(2):
+            assert command(journal, tmp_path).delete_leftovers(ALPHA, vault.token) == 0
+        assert vault.keys == [made]
+    assert (vault.keys, [*tmp_path.iterdir()]) == ([], [])
+
+
+def test_a_vanished_transport_key_is_a_conflict(tmp_path: Path) -> None:
+    transport, vault = command(MemoryJournal(), tmp_path), Vault("1111")
+    with pytest.raises(Conflict, match="transport key is gone"), transport.temporary(ALPHA, vault.token) as name:
+        transport.unwrap_aes_key(vault.token, b"sealed", "sha1", name)
+    with pytest.raises(Conflict, match="is gone"), transport.temporary(ALPHA, vault.token):
+        vault.destroy(aes("vanished"))
 
 
 @pytest.mark.parametrize(
@@ -115,31 +150,3 @@ def test_software_tokens_are_recognized_by_their_description(
 ) -> None:
     token = replace(facts(), manufacturer=manufacturer, model=model, library=library)
     assert is_software(token) is software
-
-
-class OpenUses(FakeUses):
-    """Makes every unwrapped key extractable and not sensitive, like openCryptoki."""
-
-    def unwrap(self, by: Key, data: bytes, mechanism: Mechanism, template: Template) -> Key:
-        return super().unwrap(by, data, mechanism, {**template, "sensitive": False, "extractable": True})
-
-
-class FixedObjects(FakeObjects):
-    """Changes no attribute, like CloudHSM's library."""
-
-    def change(self, key: Key, template: Template) -> Key:
-        raise DeviceError("the token refused", ckr="CKR_FUNCTION_NOT_SUPPORTED")
-
-
-@pytest.mark.parametrize(("objects", "closed"), [(FakeObjects, True), (FixedObjects, False)])
-@pytest.mark.parametrize("extractable", [True, False])
-def test_an_unwrapped_key_is_made_sensitive_if_possible(
-    objects: type[FakeObjects], *, closed: bool, extractable: bool
-) -> None:
-    keys: list[Key] = []
-    held = objects(keys, lambda: [keys])
-    token = cast("Token", SimpleNamespace(objects=held, uses=OpenUses(held)))
-    template: Template = {"class": 4, "key_type": 0x1F, "label": b"new", "sensitive": True, "extractable": extractable}
-    made = unwrap_key(token, aes("kek"), b"wrapped", Mechanism(name="AES_KEY_WRAP"), template)
-    assert ("sensitive" in made.attributes, "extractable" in made.attributes) == (closed, extractable or not closed)
-    assert keys == [made]

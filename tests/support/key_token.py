@@ -56,6 +56,10 @@ class HeldTokens:
         """Let one token be reached as another, like the HSMs of a cluster, which are used one after the other."""
         self._held[name], self._alone[name] = self._held[original], self._alone[original]
 
+    def replace(self, name: str, token: Token) -> None:
+        """Let this name mean another token."""
+        self._held[name] = token
+
     @contextmanager
     def open(self, replica: Replica, login: Login, deadline: float) -> Iterator[Token]:
         with self._alone[replica.name]:

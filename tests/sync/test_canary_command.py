@@ -78,6 +78,13 @@ def test_what_a_killed_run_left_behind_is_cleared_away_and_nothing_else_is(fly: 
     assert set(canaries(world)) == {f"{LABEL}of-somebody-else"}
 
 
+def test_what_was_left_on_another_cluster_is_not_recorded_as_gone(fly: Fly) -> None:
+    world = World()
+    world.journal.append("canary-intended", {"label": "aa", "id": "bb", "on": "hsm-x", "place": "cluster-other"})
+    assert fly(world).code == ExitCode.OK
+    assert [record["kind"] for record in world.journal.records() if record.get("id") == "bb"] == ["canary-intended"]
+
+
 def test_ctrl_c_leaves_no_canary(fly: Fly) -> None:
     world = World()
     seen: list[int] = []

@@ -128,7 +128,6 @@ def _spec(
     """The key's specification; raises UsageError if CloudHSM would reject it."""
     for half in attributes.keys() - {"public"}:
         check_extractable(attributes[half], extractable=extractable)
-        attributes[half].setdefault("sensitive", True)
     spec = KeySpec(
         kind=kind,
         size=size or SIZES[kind][0],

@@ -50,10 +50,10 @@ def key_of_inputs(inputs: Mapping[str, str]) -> Key:
     return Key(identity=identity, key_type="", material=material)
 
 
-def delete_step(key: Key, replica: str, uri: str) -> Step:
+def delete_step(key: Key, at: ChangedToken, uri: str) -> Step:
     """A step that destroys one object; only a backup can restore it."""
-    says = f"delete {key.identity.object_class} {uri} on {replica}"
-    return Step(action=Action.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), "on": replica})
+    says = f"delete {key.identity.object_class} {uri} on {at.name}"
+    return Step(action=Action.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **at.inputs})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,12 +64,14 @@ class ChangedToken:
     """Its name in the context."""
     place: str
     """Its permanent identity (`Replica.lasting`)."""
+    inputs: Mapping[str, str]
+    """What a step needs to find it again (`PlannedTokens.inputs`)."""
 
 
 def change_step(key: Key, at: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
     """A step that changes an object's attributes; `why` is `disable`, `enable` or empty."""
     uses = " ".join(sorted(key.attributes & {*USES}))
-    inputs = {**key_inputs(key), "on": at.name, "place": at.place, "why": why, "uses": uses}
+    inputs = {**key_inputs(key), **at.inputs, "place": at.place, "why": why, "uses": uses}
     told = {f"set:{name}": value.hex() if isinstance(value, bytes) else str(value) for name, value in wanted.items()}
     return Step(action=Action.CHANGE_KEY, says=says, inputs={**inputs, **told})
 
@@ -126,9 +128,9 @@ def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
     return key in able and len(able) == 1
 
 
-def create_step(spec: KeySpec, old: Key, replica: str) -> Step:
-    """A step that creates the replacement of a key."""
-    says = f"create {old.algorithm} {text(spec.label)} on {replica}, with the uses of {uri_of(old.identity)}"
+def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
+    """A step that creates the replacement of a key; `token` are the inputs that identify its token."""
+    says = f"create {old.algorithm} {text(spec.label)} on {token['on']}, with the uses of {uri_of(old.identity)}"
     inputs = {
         "kind": spec.kind.value,
         "size": spec.size,
@@ -136,7 +138,7 @@ def create_step(spec: KeySpec, old: Key, replica: str) -> Step:
         "id": spec.key_id.hex(),
         "extractable": str(spec.extractable),
         "attributes": json.dumps(spec.attributes),
-        "on": replica,
+        **token,
     }
     return Step(action=Action.MAKE_KEY, says=says, inputs=inputs)
 

@@ -21,3 +21,11 @@ def proof_in(reading: Reading, listed: Key) -> Proof:
     keys = reading.outcome.value.keys if isinstance(reading.outcome, Ok) else ()
     found = (key.proof for key in keys if key.identity == listed.identity)
     return next(found, None) or Proof(ProofKind.NONE, reason="the key was not listed")
+
+
+def same_fingerprint(one: Key, other: Key) -> bool | None:
+    """Whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
+    mine, theirs = one.material, other.material
+    if mine is None or theirs is None or (mine.kind, mine.by) != (theirs.kind, theirs.by):
+        return None
+    return mine.digest == theirs.digest

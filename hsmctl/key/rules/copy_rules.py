@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hsmctl.base.text_format import shell_word
-from hsmctl.change.rules.plan import Action, Effect, Precondition, Step
+from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import key_inputs
+from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.mechanism import TokenFacts
@@ -19,8 +21,6 @@ from hsmctl.token.rules.transport_name import is_software
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
 SECRET = (ObjectClass.PRIVATE, ObjectClass.SECRET)
 """Classes with a secret value."""
-_CARRIED = ("wrap_with_trusted",)
-"""Attributes that a copy keeps in addition to its uses; never CKA_TRUSTED."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,15 +43,26 @@ class TokenContent:
     keys: tuple[Key, ...]
 
 
-def copy_step(key: Key, source: CopyEnd, target: CopyEnd) -> Step:
-    """A step that copies one object."""
+def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
+    """A step that copies one object; `tokens` are the inputs that identify both ends."""
     way = {"from": source.replica.name, "from_cluster": source.cluster_id or ""}
     way |= {"to": target.replica.name, "to_cluster": target.cluster_id or ""}
     says = f"copy {key.identity.object_class} {uri_of(key.identity)} from {way['from']} to {way['to']}"
     secret = key.identity.object_class in SECRET
     # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
-    return Step(action=Action.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **way})
+    return Step(action=Action.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **way, **tokens})
+
+
+def with_serials(step: Step, plan: Plan) -> Step:
+    """A step of an earlier version, tied to the serial numbers that its plan showed (`check_direction`)."""
+    shown = re.findall(r", serial ([^)]*)\)", plan.preconditions[0].what) if plan.preconditions else []
+    serials = {
+        f"{end}_token": serial
+        for end, serial in zip(("from", "to"), shown if len(shown) == 2 else (), strict=False)
+        if serial.strip("0 ") and not step.inputs[f"{end}_cluster"]
+    }
+    return replace(step, inputs={**serials, **step.inputs})
 
 
 def arrival_step(keys: Sequence[Key], target: CopyEnd) -> tuple[Step, ...]:
@@ -174,17 +185,20 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
             yield Precondition(what=what, holds=False, why=why, way_out=way_out)
 
 
-def copy_template(listed: Key) -> dict[str, bool | int | bytes]:
-    """The attributes of the copy: exactly the uses of the original."""
+def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
+    """The attributes of the copy: exactly the uses and restrictions of the original; never CKA_TRUSTED."""
     identity = listed.identity
     if identity.object_class is ObjectClass.CERTIFICATE:
         return {"class": 1, "certificate_type": 0, "label": identity.label, "id": identity.key_id}
     uses = {use: use in listed.attributes for use in POSSIBLE_USES[identity.object_class]}
-    carried = {name: True for name in _CARRIED if name in listed.attributes}
+    carried = restrictions_of(listed)
     hidden: dict[str, bool | int | bytes] = {}
     if identity.object_class in SECRET:
         # Without these attributes in the template, the token would choose their values.
         hidden = {"sensitive": True, "extractable": "extractable" in listed.attributes}
     kind = {"class": CLASS_NUMBERS[identity.object_class], "key_type": _TYPES[listed.key_type]}
-    hidden["private"] = identity.object_class in SECRET or "private" in listed.attributes
+    # CloudHSM has no keys that can be read without a login. It copies no objects, and refuses CKA_COPYABLE.
+    hidden["private"] = to_cloudhsm or identity.object_class in SECRET or "private" in listed.attributes
+    if to_cloudhsm:
+        carried.pop("copyable", None)
     return {**kind, "label": identity.label, "id": identity.key_id, **uses, **carried, **hidden}

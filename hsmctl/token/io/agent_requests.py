@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from hsmctl.agent.object_reader import BITS
 from hsmctl.base.errors import Conflict
 from hsmctl.token.ports import Template
 from hsmctl.token.rules.benchmarks import Bench
@@ -150,6 +151,7 @@ def key_reference(key: Key) -> dict[str, object]:
         "id": key.identity.key_id.hex(),
         "label": key.identity.label.hex(),
         "material": material,
+        "attributes": sum(BITS.get(name, 0) for name in key.attributes),
     }
 
 

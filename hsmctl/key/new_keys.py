@@ -1,0 +1,63 @@
+"""Checks every new key: tokens ignore parts of a template, and none may give a key more rights than were asked for.
+
+NSS permits all uses of an unwrapped RSA key; openCryptoki makes every unwrapped key extractable and not sensitive.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from hsmctl.base.errors import Conflict, DeviceError
+from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
+from hsmctl.token.ports import Token
+from hsmctl.token.rules.key import Key, KeySpec
+
+
+def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:
+    """The new key as the token lists it, after every right that `wanted` denies was taken away.
+
+    Raises:
+        Conflict: The token keeps such a right. The key is deleted, unless `delete` is false.
+    """
+    # Templates of public keys do not name CKA_DERIVE. NSS sets it; it is harmless where it cannot be cleared.
+    for name, value in excess_rights(key, {"derive": False, **wanted}).items():
+        with suppress(DeviceError):
+            key = token.objects.change(key, {name: value})
+    if excess := excess_rights(key, wanted):
+        what = f"{key.identity.object_class} {key.identity} got more rights than it should have"
+        raise rejected(token, key, what, f"the token does not apply {as_words(excess)}", delete=delete)
+    return key
+
+
+def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec) -> tuple[Key, ...]:
+    """As `narrowed`, for a generated key; if one half of a pair keeps a right, both are deleted."""
+    done = list(keys)
+    for place, key in enumerate(keys):
+        try:
+            done[place] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class))
+        except Conflict as error:
+            left = [other for other in done if other is not key and not _deleted(token, other)]
+            if left:
+                why = f"{error.why}; the {left[0].identity.object_class} of the pair is still on the token"
+                raise Conflict(error.what, why, _REMOVE) from error
+            raise
+    return tuple(done)
+
+
+def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
+    """Delete a new object that is not as it should be; return the error, which says whether it is gone."""
+    if delete and _deleted(token, key):
+        return Conflict(what, f"{why}; the new object was deleted", hint or "use another token")
+    return Conflict(what, f"{why}; the object is still on the token", _REMOVE)
+
+
+_REMOVE = "do not use it; hsmctl key list shows it"
+
+
+def _deleted(token: Token, key: Key) -> bool:
+    try:
+        token.objects.destroy(key)
+    except DeviceError:
+        return False
+    return True
