@@ -13,9 +13,6 @@ from hsmctl.base.output_files import FileKind, check_outputs, protecting
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 
-_UNDECLARED = FileKind(earlier=b"")
-"""An output whose kind is not declared: at least it replaces no input, no recognizable key and no file of hsmctl."""
-
 
 @contextmanager
 def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
@@ -35,8 +32,6 @@ def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
         ]
         if isinstance(parameter.type, OutputPath):
             outputs += [(path, parameter.type.kind) for path in paths]
-        elif "--out" in parameter.opts and isinstance(parameter.type, click.Path) and not parameter.type.dir_okay:
-            outputs += [(path, _UNDECLARED) for path in paths]
         elif not isinstance(parameter.type, Completed | click.Choice) and not parameter.opts[0].endswith("-out"):
             inputs += paths
     with protecting(inputs, session.environ or os.environ):

@@ -28,7 +28,6 @@ NOT_ONE_FILE = {
     ("metrics unit", "--out"): "a folder",
     ("metrics unit", "--file"): "written later, by metrics write",
 }
-WITHOUT_KIND = ("key derive", "key wrap", "metrics container", "metrics dashboard", "metrics rules", "metrics targets")
 
 
 def parameters(command: click.Command | None, path: str) -> Iterator[tuple[str, Verb, click.Parameter]]:
@@ -50,7 +49,7 @@ def test_every_parameter_for_an_output_is_declared_as_one() -> None:
         if not isinstance(each.type, OutputPath | click.types.BoolParamType)
         and (WRITES.search(each.opts[0]) or WRITES.search(getattr(each, "help", None) or ""))
     }
-    assert undeclared - NOT_ONE_FILE.keys() <= {(path, "--out") for path in WITHOUT_KIND}
+    assert undeclared - NOT_ONE_FILE.keys() == set()
 
 
 @pytest.fixture
@@ -80,13 +79,6 @@ def test_a_key_in_place_of_an_output_stays(folder: Path, path: str, command: Ver
         key.unlink()
 
 
-@pytest.mark.parametrize("name", ["container", "dashboard", "rules", "targets"])
-def test_a_monitoring_file_does_not_replace_a_key(folder: Path, name: str) -> None:
-    key = write_key(folder / "key.pem").read_bytes()
-    assert hsmctl(World(), "metrics", name, "--out", "key.pem").code == ExitCode.CONFLICT
-    assert (folder / "key.pem").read_bytes() == key
-
-
 def test_a_report_does_not_replace_the_key_that_signs_it(folder: Path) -> None:
     write_key(folder / "audit.html.pem")
     ran = hsmctl(World(), "posture", "report", "--out", "audit.html", "--sign", "./audit.html.pem")
@@ -101,6 +93,7 @@ def test_a_report_does_not_replace_the_key_that_signs_it(folder: Path) -> None:
         "posture snapshot --out now.json",
         "sync check --save-baseline keys.json",
         "metrics write hsmctl.prom",
+        *(f"metrics {name} --out file" for name in ("container", "dashboard", "rules", "targets")),
     ],
 )
 def test_a_command_replaces_its_earlier_output(folder: Path, line: str) -> None:

@@ -16,7 +16,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import check_new_file, parse_hex, write_pieces
+from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_pieces
 from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
@@ -89,7 +89,7 @@ class _New:
 )
 @click.option(
     "--out",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=NEW_PATH,
     help="Write the secret to this file, unencrypted, mode 0600.",
 )
 @click.option("--label", help="Store the HKDF secret as a key with this label instead of writing it out.")
@@ -136,7 +136,6 @@ def derive_secret(
         raise UsageError(
             "which output?", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
-    check_new_file(out)
     name, services = KeyName.parse(key), session.hsmctl.keys
     replicas = choice.single_token(name.uri)
     if peer:

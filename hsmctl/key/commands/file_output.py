@@ -10,7 +10,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, check_outputs, output_stream, write_output
+from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, output_stream, write_output
 from hsmctl.base.text_format import clipped
 from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.view import Page, View
@@ -120,9 +120,3 @@ def data_view(schema: str) -> View[DataMade]:
 
 def _made_lines(made: DataMade, _: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} {made.written_to}: {made.bytes:,} bytes, {made.algorithm} with {made.key}"
-
-
-def check_new_file(path: Path | None) -> None:
-    """Refuse an output file before a key is used for it."""
-    if path is not None:
-        check_outputs((path, NEW_FILE))

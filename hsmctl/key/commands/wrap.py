@@ -10,7 +10,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.encrypt import mgf_option, oaep_label_option
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import check_new_file, parse_hex, write_file, written_view
+from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.rules.algorithm_options import only_for
@@ -58,9 +58,7 @@ _algorithm_option = click.option(
 @_hash_option
 @mgf_option
 @oaep_label_option
-@click.option(
-    "--out", type=click.Path(dir_okay=False, path_type=Path), required=True, help="Output file; must not exist yet."
-)
+@click.option("--out", type=NEW_PATH, required=True, help="Output file; must not exist yet.")
 @break_glass_option
 @with_token_options
 def wrap_key(
@@ -78,7 +76,6 @@ def wrap_key(
     """Export a key, wrapped with another key of the same token."""
     check_change_allowed(session, choice, break_glass)
     name, wrapping = KeyName.parse(key), KeyName.parse(by)
-    check_new_file(out)
     made = session.hsmctl.keys.move.wrap(
         choice.of(wrapping.uri).single_token(name.uri),
         name,

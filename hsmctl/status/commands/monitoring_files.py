@@ -9,18 +9,20 @@ from pathlib import Path
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.file_errors import explained
 from hsmctl.base.json_encoding import indented
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import View
 from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
 from hsmctl.status.rules.dashboard import dashboard
 
-OUT = click.option(
-    "--out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Write or replace this file."
-)
+_RULES = rb"groups:\s+- name: hsmctl\s"
+_DASHBOARD = rb'\{\s*"uid": "hsmctl"'
+_TARGETS = rb'\[\s*(\]\s*\Z|\{\s*"targets":.*"/probe")'
+_FILE = FileKind(earlier=b"|".join((_RULES, _DASHBOARD, _TARGETS, rb"# In a checkout of hsmctl")), mode=0o644)
+OUT = click.option("--out", metavar="FILE", type=OutputPath(_FILE, dir_okay=False), help="Write or replace this file.")
 _CONTAINER = """\
 # In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
 FROM python:3.11-slim AS build
@@ -80,10 +82,7 @@ def print_container(session: Session, out: Path | None) -> int:
 def show_file(session: Session, text: str, out: Path | None, code: int = ExitCode.OK) -> int:
     """Print a text, or write it in one step to a file that everybody can read."""
     if out is not None:
-        with explained(out, "written"):
-            if out.exists() and not out.is_file():
-                raise UsageError(f"--out {out}", "not a regular file", "leave out --out to print the text")
-            write_atomically(out.resolve(), text.encode(), 0o644)
+        write_output(out if out.parent in (Path("/dev"), Path("/dev/fd")) else out.resolve(), _FILE, text.encode())
     return session.show_local(FILE, MonitoringFile(text, str(out) if out else None), code=code)
 
 

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import UsageError
+from hsmctl.base.output_files import FileKind, check_outputs, write_output
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Seconds, verb
 from hsmctl.cli.view import Page, View
@@ -231,15 +232,10 @@ def _write(folder: Path, units: Sequence[UnitFile]) -> None:
         Conflict: one of the files exists.
         UsageError: the folder cannot be written to.
     """
+    kind = FileKind(failure=UsageError)
+    check_outputs(*((folder / unit.name, kind) for unit in units))
     for unit in units:
-        place = folder / unit.name
-        try:
-            with place.open("x") as stream:
-                stream.write(unit.text)
-        except FileExistsError as error:
-            raise Conflict(str(place), "the file exists", "move it away, then repeat") from error
-        except OSError as error:
-            raise UsageError(str(place), error.strerror or str(error), "--out DIR") from error
+        write_output(folder / unit.name, kind, unit.text.encode())
 
 
 def _lines(units: tuple[UnitFile, ...], _: Page) -> Iterator[str]:
