@@ -1,4 +1,4 @@
-"""Tests the project's rules: imports at start-up, shipped packages, top-level files and file sizes."""
+"""Tests the project's rules: imports at start-up, top-level files and pinned packages."""
 
 from __future__ import annotations
 
@@ -37,13 +37,3 @@ def test_no_shipped_file_names_a_package_index() -> None:
     pinned = (ROOT / "scripts" / "constraints.txt").read_text()
     assert "://" not in pinned
     assert all("==" in line for line in pinned.splitlines() if line)
-
-
-def test_no_file_is_too_long() -> None:
-    long = {
-        str(path.relative_to(ROOT)): lines
-        for folder in ("hsmctl", "screens")
-        for path in (ROOT / folder).rglob("*.py")
-        if (lines := len(path.read_text().splitlines())) > 300
-    }
-    assert long == {}

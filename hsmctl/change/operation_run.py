@@ -70,6 +70,16 @@ class Playbook:
         steps = (each.step for each in operation.left if each.step.action in self.runners)
         return [self.runners[step.action].uses(step, operation.found) for step in steps]
 
+    def resumable(self, operation: Operation) -> Operation:
+        """The operation as it is resumed.
+
+        Raises:
+            Conflict: here a remaining step would use other files, hosts or tokens than were planned.
+        """
+        upgraded = self.upgraded(operation)
+        self.surroundings.check(upgraded, self.uses(upgraded))
+        return upgraded
+
     def upgraded(self, operation: Operation) -> Operation:
         """The operation with its steps as this version runs them."""
         steps = (

@@ -75,8 +75,7 @@ class Operations:
         caller = self._checked_caller(operation.plan)
         self._check_region(operation.plan)
         with self.locks.hold(operation.plan.target):
-            operation = playbook.upgraded(self.open_one(operation_id))
-            playbook.surroundings.check(operation, playbook.uses(operation))
+            operation = playbook.resumable(self.open_one(operation_id))
             if operation.destructive and not confirmed:
                 hint = f"--confirm {operation.confirmation}"
                 raise UsageError(operation_id, "an unfinished step cannot be undone and must be confirmed again", hint)

@@ -30,14 +30,14 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
     return key
 
 
-def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec) -> tuple[Key, ...]:
+def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
     """As `narrowed`, for a generated key; if one half of a pair keeps a right, both are deleted."""
     done = list(keys)
     for place, key in enumerate(keys):
         try:
-            done[place] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class))
+            done[place] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class), delete=delete)
         except Conflict as error:
-            left = [other for other in done if other is not key and not _deleted(token, other)]
+            left = [other for other in done if delete and other is not key and not _deleted(token, other)]
             if left:
                 why = f"{error.why}; the {left[0].identity.object_class} of the pair is still on the token"
                 raise Conflict(error.what, why, _REMOVE) from error

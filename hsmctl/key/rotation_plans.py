@@ -102,7 +102,8 @@ class KeyRotate:
         with self.planned.opened(step.inputs, found.get("cluster_id"), self.seconds) as (replica, token):
             listed = token.objects.find({"label": spec.label, "id": spec.key_id})
             made = [key for key in listed if key.identity in new_identities(spec)]
-            if len(narrowed_to_spec(token, made, spec)) < len(new_identities(spec)):
+            # Programs can have used the key since the operation was interrupted, so it is never deleted here.
+            if len(narrowed_to_spec(token, made, spec, delete=False)) < len(new_identities(spec)):
                 return None
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}

@@ -155,6 +155,14 @@ def test_an_operation_resumes_only_on_its_token_and_takes_extra_rights_away(worl
     assert rights(world, label) == OPEN_PAIR
 
 
+def test_a_resumed_rotation_deletes_no_key_that_can_be_in_use(world):
+    (_, resume), before = interrupted(world, ROTATE), {*world.real["beta"].inventory().keys}
+    world.real.replace("beta", widening(world.real["beta"], fixed=True))
+    ran = world.run(*resume)
+    assert (ran.code, "is still on the token" in ran.err) == (ExitCode.CONFLICT, True)
+    assert {*world.real["beta"].inventory().keys} == before
+
+
 def test_a_deletion_is_not_taken_as_done_on_another_token(world):
     def destroy(key):
         raise Unreachable("no answer", "it was lost")

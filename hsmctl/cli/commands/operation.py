@@ -99,13 +99,14 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     begin(session, options)
     facade = session.hsmctl
     found = facade.operations.open_one(operation)
+    playbook = facade.playbook(found.plan.noun)
+    found = playbook.resumable(found)
     if options.dry_run:
         return session.show(PLAN, plan_document(found.plan), region=found.plan.region)
     for line in _step_lines(_shown(found, None)):
         session.out.say(line)
     if found.destructive:
         confirm(found.plan.title, found.confirmation, options.confirm)
-    playbook = facade.playbook(found.plan.noun)
     finished = run_with_progress(session, facade.operations.resume(found.operation_id, playbook, confirmed=True))
     return session.show(CHANGE, change_document(finished, found.plan), region=found.plan.region)
 
