@@ -15,7 +15,7 @@ from typing import Any
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from forked_runs import CLIENT, Operator, data, hsmctl, own_lab, shell
+from forked_runs import CLIENT, Operator, hsmctl, own_lab, shell
 from live_lab import LiveLab, replica, until
 
 from hsmctl.base.secret import Secret
@@ -37,6 +37,11 @@ def kms() -> Iterator[Any]:
 @pytest.fixture
 def store(kms: Any) -> Store:
     return Store(kms)
+
+
+def live_lab() -> LiveLab:
+    """The running lab, for what no command offers: its subnets, and a session that stays logged in."""
+    return LiveLab(Path("lab").absolute(), LabOptions(hsms=2, seed_keys=2))
 
 
 def typed(line: str, code: int = 0, says: str = "") -> str:
@@ -94,7 +99,7 @@ class Store:
     def move(self) -> None:
         """Restore the backup that `repair` names to the first two zones, and move the key store there."""
         backup = typed("kms store repair", 5, "--from-backup backup-").split("--from-backup ")[1].split()[0]
-        first, second, _ = (subnet for _, subnet in sorted(data("lab status", "subnets").items()))
+        first, second, _ = (subnet for _, subnet in sorted(live_lab().program.status().subnets.items()))
         new = typed(f"cluster create --from-backup {backup} --subnet {first} --subnet {second} -o name").split()[-1]
         typed(f"hsm add {new} --count 2")
         shell(f"{CLIENT}/bin/configure-cli --cluster-id {new}")
@@ -131,7 +136,7 @@ def test_errors_of_kmsuser_are_repaired(store: Store) -> None:
         typed("kms store repair --ask-password")
     with store.failure("USER_LOGGED_IN") as fails:
         typed("user change-password kmsuser")
-        lab = LiveLab(Path("lab").absolute(), LabOptions(hsms=2, seed_keys=2))
+        lab = live_lab()
         lab.start()
         with lab.tokens().open(replica(lab.hsms()[0]), Login("kmsuser", Secret(PASSWORD)), time.monotonic() + 600):
             fails()
