@@ -65,7 +65,6 @@ def handshake(server: str, port: int) -> float:
     worker = Path("/proc") / shell(f"pgrep -n -P $(cat /run/{server}.pid)").stdout.strip() / "schedstat"
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
-    client.set_ecdh_curve("X25519")
     before = int(worker.read_text().split()[0])
     for _ in range(COUNT):
         client.wrap_socket(socket.create_connection(("127.0.0.1", port))).close()
