@@ -34,9 +34,9 @@ def main() -> None:
         # Characters that the terminal's encoding lacks are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        from hsmctl.cli.root import run
+        from hsmctl.app.root import run
 
-        code = run(sys.argv[1:], lived=_lived)
+        code = run(sys.argv[1:], age=_age)
         gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
         sys.exit(code)
     except KeyboardInterrupt:
@@ -64,7 +64,7 @@ def _interrupt_again() -> None:
     os.kill(os.getpid(), signal.SIGINT)
 
 
-def _lived() -> float:
+def _age() -> float:
     """Seconds since this process started; where the system does not report that, since this module was loaded."""
     try:
         fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()

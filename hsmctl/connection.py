@@ -1,33 +1,58 @@
-"""One context with its secrets, logins and tokens: what the services of every area are built on."""
+"""One context, opened as far as it is used: AWS, stored state, client hosts, tokens and secrets.
+
+A command asks the connection for a service, and a service asks it for whatever it needs. Each part is imported when it
+is first used, because boto3, paramiko and SQLite take long to load. Tests put fakes in the place of the outside.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind
+from hsmctl.base.loopback import check_endpoint
+from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
+from hsmctl.base.settings_loader import config_path, load_lab_context
 
 if TYPE_CHECKING:
+    from hsmctl.aws.account import Account
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.aws.ports import CallerIdentity
+    from hsmctl.aws.control_plane import ControlPlane
     from hsmctl.aws.session import Aws
-    from hsmctl.base.ports import Clock
+    from hsmctl.base.clock import Clock
     from hsmctl.base.settings_entries import TokenEntry
-    from hsmctl.change.plan_builder import PlanBuilder
-    from hsmctl.change.ports import Journal
-    from hsmctl.host.cli_hosts import ConsoleService
-    from hsmctl.ports import Ports
-    from hsmctl.token.ports import Login, Tokens
+    from hsmctl.change.operations import Operations
+    from hsmctl.change.rules.plan import Plan, Precondition, Step
+    from hsmctl.change.storage import Holds, Journal, Locks
+    from hsmctl.change.surroundings import Surroundings
+    from hsmctl.host.io.cli_console import CliConsoles, ConsoleChooser
+    from hsmctl.host.io.client_hosts import HostConnections
+    from hsmctl.host.io.client_setup import HostClients
+    from hsmctl.state.io.history_file import History
+    from hsmctl.state.io.initialization_files import InitializationStore
+    from hsmctl.state.io.s3_bucket import Bucket
+    from hsmctl.state.local_state import LocalState
+    from hsmctl.state.shared_state import SharedState
+    from hsmctl.token.io.agent_tokens import Tokens
+    from hsmctl.token.io.pin_breaker import FileBreaker
+    from hsmctl.token.io.remote_agent import Host
+    from hsmctl.token.login import Login
     from hsmctl.token.rules.replica import Replica
+    from hsmctl.token.token_opener import TokenOpener
 
-_LAB_LOOK_SECONDS = 0.05
-_LOOK_SECONDS = 15.0
-_LAB_LATE_SECONDS = 90.0
-_LATE_SECONDS = 360.0
+T = TypeVar("T")
+
+_CLI_LOGIN_SECONDS = 160.0
+"""How long one login through cloudhsm-cli keeps the user's next one waiting: a refusal must be known before it."""
+_LAB_POLL_SECONDS = 0.05
+_POLL_SECONDS = 15.0
+_LAB_GRACE_SECONDS = 90.0
+_GRACE_SECONDS = 360.0
 """AWS accepts a request until five minutes after it was signed; one more minute for its listing."""
 
 
@@ -36,7 +61,7 @@ class Connection:
     """One context, opened as far as it is used."""
 
     settings: Settings
-    ask: Callable[[str], Secret]
+    ask: Callable[[Prompt], Secret]
     """Prompts for a secret; each front end has its own way."""
     break_glass: str = ""
     """The operator's reason for changing a protected context in this run."""
@@ -47,12 +72,24 @@ class Connection:
     answers: SecretCache = field(default_factory=SecretCache, repr=False)
     """Secrets typed for a change; the UI forgets them when the change has ended."""
 
-    @cached_property
-    def ports(self) -> Ports:
-        """The outside world."""
-        from hsmctl.ports import Ports
+    outside: dict[Callable[..., Any], Any] = field(default_factory=dict, repr=False)
+    """Adapters that stand in for those of these classes; tests give fakes."""
+    _parts: dict[Callable[..., Any], Any] = field(default_factory=dict, init=False, repr=False)
+    _user: Login | None = field(default=None, init=False, repr=False)
 
-        return Ports(self.settings, self.secret, self.time_limit)
+    def use(self, kind: Callable[..., T]) -> T:
+        """This connection's service or adapter of a class, made when it is first asked for."""
+        parts = self.outside if kind in self.outside else self._parts
+        if kind not in parts:
+            parts.setdefault(kind, getattr(kind, "of", kind)(self))
+        part: T = parts[kind]
+        return part
+
+    def as_user(self, user: Login) -> Connection:
+        """The same connection for services that log in to every token as this crypto user."""
+        twin = copy(self)
+        twin._parts, twin._user = {}, user
+        return twin
 
     @property
     def context(self) -> Context:
@@ -62,56 +99,235 @@ class Connection:
     @cached_property
     def clock(self) -> Clock:
         """The machine's clock."""
-        return self.ports.clock
+        return SystemClock()
+
+    @cached_property
+    def aws(self) -> Aws:
+        """The session with AWS.
+
+        Raises:
+            UsageError: a lab context names another machine, or an AWS context names this one.
+        """
+        from hsmctl.aws.session import Aws
+
+        context, key = self.context, self.context.secret_access_key
+        check_endpoint(context)
+        return Aws(
+            profile=context.profile,
+            region=context.region,
+            endpoint_url=context.endpoint_url,
+            access_key_id=context.access_key_id,
+            secret_access_key=None
+            if key is None
+            else self.secret(key, Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")),
+            time_limit=self.time_limit,
+        )
+
+    @cached_property
+    def account(self) -> Account:
+        """The caller and the clusters."""
+        from hsmctl.aws.account import Account
+
+        return Account(self.aws, self.context)
+
+    @cached_property
+    def bucket(self) -> Bucket | None:
+        """The folder in S3 that the context's team shares; None if it has none."""
+        if self.context.state is None:
+            return None
+        from hsmctl.state.io.s3_bucket import S3Bucket
+
+        return S3Bucket(self.context.state, lambda: self.aws.quick_client("s3"), self.clock)
+
+    @cached_property
+    def state(self) -> LocalState | SharedState:
+        """What hsmctl stores: on this machine, or in the team's bucket."""
+        from hsmctl.state.local_state import LocalState
+
+        local = LocalState(self.settings.state_folder, self.clock)
+        if self.bucket is None:
+            return local
+        from hsmctl.state.shared_state import SharedState
+
+        return SharedState(self.context, local, self.bucket, lambda: self.aws)
 
     @cached_property
     def journal(self) -> Journal:
         """The append-only record of changes."""
-        return self.ports.journal
+        return self.state.journal
 
     @cached_property
-    def aws(self) -> Aws:
-        """The AWS account of the context."""
-        return self.ports.aws
-
-    @property
-    def identity(self) -> CallerIdentity:
-        """The caller, checked against the account that the context pins."""
-        return self.aws.identity(self.context.account_id)
-
-    @property
-    def look_seconds(self) -> float:
-        """The pause between two looks at a change that takes its time."""
-        return _LAB_LOOK_SECONDS if self.context.kind is ContextKind.LAB else _LOOK_SECONDS
-
-    @property
-    def late_seconds(self) -> float:
-        """How long after a request without an answer its effect can still appear in AWS's listing."""
-        return _LAB_LATE_SECONDS if self.context.kind is ContextKind.LAB else _LATE_SECONDS
-
-    def drafts(self, noun: str = "cluster") -> PlanBuilder:
-        """Makes plans whose steps the playbook of a noun runs."""
-        from hsmctl.change.plan_builder import PlanBuilder
-
-        return PlanBuilder(clock=self.clock, plane=self.aws.plane, identity=self.identity, noun=noun)
+    def locks(self) -> Locks:
+        """The locks of clusters."""
+        return self.state.locks
 
     @cached_property
-    def console(self) -> ConsoleService:
+    def holds(self) -> Holds:
+        """The holds on clusters."""
+        return self.state.holds
+
+    @cached_property
+    def history(self) -> History:
+        """Earlier sync checks."""
+        return self.state.history
+
+    @cached_property
+    def initializations(self) -> InitializationStore:
+        """How far the initializations of clusters have come."""
+        return self.state.ceremonies
+
+    @cached_property
+    def breaker(self) -> FileBreaker:
+        """Refused PINs, which are not tried again."""
+        from hsmctl.token.io.pin_breaker import FileBreaker
+
+        return FileBreaker(self.settings.state_folder, self.clock)
+
+    @cached_property
+    def operations(self) -> Operations:
+        """Applies plans, and resumes interrupted ones."""
+        from hsmctl.change.operations import Operations
+
+        return Operations(
+            clock=self.clock, journal=self.journal, locks=self.locks, account=self.account, guard=self.check_may_write
+        )
+
+    @cached_property
+    def surroundings(self) -> Surroundings:
+        """What the names in plans mean on this machine and in this context."""
+        from hsmctl.change.surroundings import Surroundings
+        from hsmctl.host.io.context_meanings import ContextMeanings
+        from hsmctl.state.local_state import LocalState
+
+        def machine() -> str:
+            return "" if isinstance(self.state, LocalState) else self.state.machine
+
+        names = ContextMeanings(self.context)
+        return Surroundings(machine=machine, client=names.client, token=names.token, setting=names.setting)
+
+    @cached_property
+    def hosts(self) -> HostConnections:
+        """The client hosts of the context that SSH reaches, and this machine."""
+        from hsmctl.host.io.client_hosts import HostConnections
+        from hsmctl.host.io.ssh_config import SshAddress
+
+        entries = [entry for entry in self.context.clients if entry.host]
+        addresses = {entry.name: SshAddress(host=entry.host, user=entry.user, port=entry.port) for entry in entries}
+        return HostConnections(addresses, self.context.ssh_config, config_path().parent / "known_hosts")
+
+    @cached_property
+    def consoles(self) -> CliConsoles:
+        """cloudhsm-cli on the client hosts."""
+        from hsmctl.host.io.cli_console import CliConsoles
+        from hsmctl.token.io.pin_breaker import FileBreaker
+
+        breaker = FileBreaker(self.settings.state_folder, self.clock, turn=_CLI_LOGIN_SECONDS)
+        return CliConsoles(self.hosts, self.context.clients, breaker.gate, self.clock)
+
+    @cached_property
+    def console(self) -> ConsoleChooser:
         """Chooses the client host whose cloudhsm-cli is asked about a cluster."""
-        from hsmctl.host.cli_hosts import ConsoleService
+        from hsmctl.host.io.cli_console import ConsoleChooser
 
-        return ConsoleService(consoles=self.ports.consoles)
+        return ConsoleChooser(consoles=self.consoles)
+
+    @cached_property
+    def clients(self) -> HostClients:
+        """The set-up of the CloudHSM client on the client hosts."""
+        from hsmctl.host.io.client_setup import HostClients
+
+        return HostClients(self.hosts, self.context.clients, self.clock)
 
     @cached_property
     def tokens(self) -> Tokens:
         """Opens tokens over every transport. On AWS the client hosts are asked first whether the user is locked."""
-        clients = self.context.clients
-        gate = self.ports.breaker.gate
-        if self.context.kind is ContextKind.AWS and any(entry.host or entry.name == "local" for entry in clients):
+        from hsmctl.token.io.agent_tokens import Tokens
+
+        context, gate = self.context, self.breaker.gate
+        if context.kind is ContextKind.AWS and any(entry.host or entry.name == "local" for entry in context.clients):
             from hsmctl.host.login_check import LockedUserCheck
 
             gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate
-        return self.ports.tokens(gate)
+
+        def over_ssh(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
+            return self.hosts.over_ssh(name, deadline)
+
+        locks = self.settings.state_folder / "locks"
+        return Tokens(self.clock, locks, context.customer_ca, gate=gate, hosts=over_ssh)
+
+    @property
+    def token_opener(self) -> TokenOpener:
+        """Opens the first token that answers, logged in."""
+        from hsmctl.token.token_opener import TokenOpener
+
+        return TokenOpener(clock=self.clock, tokens=self.tokens, login=self.login)
+
+    @property
+    def in_lab(self) -> bool:
+        """Whether the context is the lab's."""
+        return self.context.kind is ContextKind.LAB
+
+    @property
+    def poll_interval(self) -> float:
+        """Seconds between two looks at a change that takes its time."""
+        return _LAB_POLL_SECONDS if self.in_lab else _POLL_SECONDS
+
+    @property
+    def grace_time(self) -> float:
+        """Seconds after a request without an answer in which its effect can still appear in AWS's listing."""
+        return _LAB_GRACE_SECONDS if self.in_lab else _GRACE_SECONDS
+
+    def plan(
+        self,
+        noun: str,
+        title: str,
+        cluster: Cluster | None,
+        steps: tuple[Step, ...],
+        preconditions: tuple[Precondition, ...] = (),
+        *,
+        subject: str = "",
+        warnings: tuple[str, ...] = (),
+        cost: str = "",
+    ) -> Plan:
+        """A plan about resources of this account and region, made now; the playbook of `noun` runs its steps."""
+        from hsmctl.change.rules.plan import Plan, Precondition
+
+        state = () if cluster is None else (Precondition(what=f"{cluster.cluster_id} is {cluster.state}", holds=True),)
+        return Plan(
+            title=title,
+            region=self.account.region,
+            account=self.account.caller().account,
+            made_at=self.clock.now(),
+            cluster_id=None if cluster is None else cluster.cluster_id,
+            steps=steps,
+            preconditions=(*state, *preconditions),
+            noun=noun,
+            subject=subject,
+            warnings=warnings,
+            cost=cost,
+        )
+
+    def lab_connection(self) -> Connection:
+        """A connection to the lab, whose context a started lab has written."""
+        return Connection(load_lab_context(self.settings), self.ask)
+
+    def replica(self, name: str, cluster_id: str | None) -> Replica:
+        """The replica of this name, among the context's tokens or in a cluster."""
+        outside = cluster_id is None or any(entry.name == name for entry in self.context.tokens)
+        known = self.token_replicas() if outside else self.replicas(self.account.cluster(cluster_id or ""))
+        for replica in known:
+            if replica.name == name and replica.cluster_id == (cluster_id or ""):
+                return replica
+            if replica.name == name:
+                why = (
+                    f"the plan was made for {cluster_id or 'no cluster'}, this is {replica.cluster_id or 'no cluster'}"
+                )
+                raise Conflict(f"{name} is another token now", why, "hsmctl config show")
+        raise Conflict(f"no replica {name}", "the plan was made where there was one", "hsmctl key list")
+
+    def stored_login(self) -> Login | None:
+        """The crypto user that checks keys; None if its password would have to be typed."""
+        return self.checking_login() if is_stored(self.context.password) else None
 
     def replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
         """Where the keys of a cluster can be asked: its HSMs in the lab, the context's tokens elsewhere.
@@ -153,9 +369,11 @@ class Connection:
 
     def login(self, replica: Replica) -> Login:
         """The crypto user of a replica, its password read from where the context says."""
+        if self._user is not None:
+            return self._user
         owner = self.login_entry(replica)
         source = owner.password or Source(SourceKind.PROMPT)
-        return _login(owner.user, self.secret(source, f"password of {owner.user or replica.name}"))
+        return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, owner.user or replica.name)))
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
         """The settings that name the crypto user of a replica: its token's, else the context's."""
@@ -164,13 +382,13 @@ class Connection:
     def checking_login(self) -> Login | None:
         """The crypto user that checks keys; None where the context does not name one with its password."""
         user, source = self.context.user, self.context.password
-        return _login(user, self.secret(source, f"password of {user}")) if user and source else None
+        return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user))) if user and source else None
 
-    def secret(self, source: Source, prompt: str = "password") -> Secret:
+    def secret(self, source: Source, prompt: Prompt) -> Secret:
         """The secret from its source, read once in a run."""
         return self.passwords.of(source, prompt, self.ask)
 
-    def asked(self, prompt: str) -> Secret:
+    def asked(self, prompt: Prompt) -> Secret:
         """A secret that is always typed, once for each change."""
         return self.answers.of(Source(SourceKind.PROMPT), prompt, self.ask)
 
@@ -184,13 +402,59 @@ class Connection:
         return self.break_glass or None
 
 
+class Service:
+    """One subject of an area, with the connection it works on; `Connection.use` makes it."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+
+    def use(self, kind: Callable[..., T]) -> T:
+        """Another service, or an adapter, of the same connection."""
+        return self.connection.use(kind)
+
+    @property
+    def context(self) -> Context:
+        """The context in force."""
+        return self.connection.context
+
+    @property
+    def clock(self) -> Clock:
+        """The machine's clock."""
+        return self.connection.clock
+
+    @property
+    def journal(self) -> Journal:
+        """The append-only record of changes."""
+        return self.connection.journal
+
+    @property
+    def account(self) -> Account:
+        """The caller and the clusters."""
+        return self.connection.account
+
+    @property
+    def aws(self) -> Aws:
+        """The session with AWS."""
+        return self.connection.aws
+
+    @property
+    def plane(self) -> ControlPlane:
+        """The cloudhsmv2 service of the context's region."""
+        return self.connection.aws.plane
+
+
+def is_stored(password: Source | None) -> bool:
+    """Whether a password can be read without somebody who types it."""
+    return password is not None and password.kind is not SourceKind.PROMPT
+
+
 def _login(user: str, password: Secret) -> Login:
     """The crypto user with its password.
 
     Raises:
         UsageError: the password is the whole PIN of PKCS#11, `user:password`, which would cost a login attempt.
     """
-    from hsmctl.token.ports import Login
+    from hsmctl.token.login import Login
 
     if user and password.reveal().startswith(f"{user}:"):
         why = f"it begins with {user}: and was not used, because hsmctl adds the user name itself"

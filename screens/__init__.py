@@ -11,14 +11,14 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.other_contexts import OtherContexts
     from hsmctl.screens.state.session_group import OpenedContexts
 
-    from hsmctl.app import Hsmctl
     from hsmctl.base.errors import UsageError
-    from hsmctl.base.secret import Secret
+    from hsmctl.base.secret import Prompt, Secret
     from hsmctl.base.settings import Ui
+    from hsmctl.connection import Connection
 
 
 def run(
-    hsmctl: Hsmctl,
+    connection: Connection,
     ui: Ui,
     elsewhere: OtherContexts,
     forms: CommandForms,
@@ -44,10 +44,12 @@ def run(
 
     encoding = (sys.stdout.encoding or "").lower()
     ascii_only = "utf" not in encoding or os.environ.get("TERM") in ("linux", "vt100", "vt220")
-    places = _places(hsmctl, elsewhere, contexts, regions)
-    app = _app(places, ui, default_theme(Console().color_system), elsewhere, forms, ascii_only=ascii_only, heeds=True)
-    for facade in places.facades:
-        facade.ask = password_asker(app)
+    places = _places(connection, elsewhere, contexts, regions)
+    app = _app(
+        places, ui, default_theme(Console().color_system), elsewhere, forms, ascii_only=ascii_only, handles_signals=True
+    )
+    for connection in places.connections:
+        connection.ask = password_asker(app)
     app.run()
     drop_pending_output()
     if app.bug is not None:
@@ -56,7 +58,7 @@ def run(
 
 
 def screenshot(
-    hsmctl: Hsmctl,
+    connection: Connection,
     ui: Ui,
     line: str,
     *,
@@ -78,7 +80,7 @@ def screenshot(
     from hsmctl.screens.picture import draw_screen
     from hsmctl.screens.widgets.theme import DARK
 
-    places = _places(hsmctl, elsewhere, contexts, regions)
+    places = _places(connection, elsewhere, contexts, regions)
     return asyncio.run(draw_screen(_app(places, ui, DARK.name, forms=forms), line, size, keys))
 
 
@@ -100,13 +102,13 @@ def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
 
 
 def _places(
-    hsmctl: Hsmctl, elsewhere: OtherContexts | None, contexts: Sequence[str], regions: Sequence[str]
+    connection: Connection, elsewhere: OtherContexts | None, contexts: Sequence[str], regions: Sequence[str]
 ) -> OpenedContexts:
     """Open the services of the current context, or of all contexts and regions asked for."""
     from hsmctl.screens.state.session_group import OpenedContexts, open_contexts
 
     if elsewhere is None or not (contexts or regions):
-        return OpenedContexts((hsmctl,))
+        return OpenedContexts((connection,))
     return open_contexts(elsewhere, contexts or (None,), regions)
 
 
@@ -118,7 +120,7 @@ def _app(
     forms: CommandForms | None = None,
     *,
     ascii_only: bool = False,
-    heeds: bool = False,
+    handles_signals: bool = False,
 ) -> HsmctlApp:
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
@@ -126,7 +128,7 @@ def _app(
     from hsmctl.screens.widgets.theme import checked_theme as checked_theme
 
     chosen = checked_theme(ui.theme) or theme
-    first, *others = places.facades
+    first, *others = places.connections
     return HsmctlApp(
         first,
         theme=chosen,
@@ -134,13 +136,13 @@ def _app(
         elsewhere=elsewhere,
         forms=forms,
         keymap=checked_keys(ui.keys),
-        heeds=heeds,
+        handles_signals=handles_signals,
         others=others,
         closed=places.closed,
     )
 
 
-def password_asker(app: HsmctlApp) -> Callable[[str], Secret]:
+def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
     """Return a function that service threads call; it blocks until a password is entered or refused."""
     from concurrent.futures import Future
 
@@ -148,8 +150,10 @@ def password_asker(app: HsmctlApp) -> Callable[[str], Secret]:
 
     repeated: dict[str, Secret] = {}
 
-    def ask(prompt: str) -> Secret:
-        from hsmctl.screens.widgets.password_window import AGAIN, NEW_PASSWORD, PasswordWindow
+    def ask(prompt: Prompt) -> Secret:
+        from hsmctl.screens.widgets.password_window import PasswordWindow
+
+        from hsmctl.base.secret import PromptKind
 
         if prompt in repeated:
             return repeated.pop(prompt)
@@ -158,8 +162,8 @@ def password_asker(app: HsmctlApp) -> Callable[[str], Secret]:
         given = answer.result()
         if given is None:
             raise UsageError(prompt, "no password was entered", "try again")
-        if prompt.startswith(NEW_PASSWORD):
-            repeated[prompt + AGAIN] = given
+        if prompt.kind is PromptKind.NEW_PASSWORD:
+            repeated[prompt.repeated()] = given
         return given
 
     return ask

@@ -31,7 +31,7 @@ from textual.filter import LineFilter
 from textual.screen import Screen
 from textual.worker import WorkerFailed
 
-from hsmctl.app import Hsmctl
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -58,7 +58,7 @@ class HsmctlApp(SessionApp):
 
     def __init__(
         self,
-        hsmctl: Hsmctl,
+        connection: Connection,
         *,
         theme: str = "",
         ascii_only: bool = False,
@@ -66,8 +66,8 @@ class HsmctlApp(SessionApp):
         elsewhere: OtherContexts | None = None,
         forms: CommandForms | None = None,
         keymap: Mapping[str, str] | None = None,
-        heeds: bool = False,
-        others: Sequence[Hsmctl] = (),
+        handles_signals: bool = False,
+        others: Sequence[Connection] = (),
         closed: Sequence[UnopenedContext] = (),
     ) -> None:
         """`others` are further contexts and regions to show; `closed` are those that failed to open.
@@ -76,7 +76,7 @@ class HsmctlApp(SessionApp):
 
         `heeds` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
-        super().__init__((hsmctl, *others), closed, every=every, elsewhere=elsewhere, forms=forms, keymap=keymap)
+        super().__init__((connection, *others), closed, every=every, elsewhere=elsewhere, forms=forms, keymap=keymap)
         for ours in THEMES:
             self.register_theme(ours)
         known = self.remembered.theme in self.available_themes
@@ -84,7 +84,7 @@ class HsmctlApp(SessionApp):
         self._begun = self.theme
         self.stylesheet.set_variables(self.get_css_variables())
         self._fallback = AsciiFilter(enabled=ascii_only)
-        self._heeds = heeds
+        self._handles_signals = handles_signals
         self._last: Location | None = None
 
     @property
@@ -138,7 +138,7 @@ class HsmctlApp(SessionApp):
         """Set the keys, and handle signals."""
         self.set_keymap(self._keys)
         self.screen_change_signal.subscribe(self, lambda _: self.call_later(self.key_queue.flush))
-        if self._heeds:
+        if self._handles_signals:
             handle_signals(self)
 
     async def on_ready(self) -> None:
@@ -152,7 +152,7 @@ class HsmctlApp(SessionApp):
         fleet = cast("FleetScreen", self.screen_stack[0])
         self.stylesheet.update(fleet)
         await fleet.add_panes()
-        if self._heeds:
+        if self._handles_signals:
             sys.setswitchinterval(_THREAD_TURN)
             gc.set_threshold(_NEW_OBJECTS)
             self.set_timer(1.0, self._load_screens)

@@ -31,8 +31,8 @@ from textual.app import App
 from textual.events import Event, Key, Paste
 from textual.signal import Signal
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import HsmctlError
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from textual.timer import Timer
@@ -53,7 +53,7 @@ class SessionApp(App[None]):
 
     def __init__(
         self,
-        facades: Sequence[Hsmctl],
+        connections: Sequence[Connection],
         closed: Sequence[UnopenedContext],
         *,
         every: float | None,
@@ -62,12 +62,12 @@ class SessionApp(App[None]):
         keymap: Mapping[str, str] | None,
     ) -> None:
         super().__init__()
-        self._memory = PreferencesFile(facades[0].settings.state_folder / "ui.json")
+        self._memory = PreferencesFile(connections[0].settings.state_folder / "ui.json")
         self.remembered = self._memory.load()
         self.changed: Signal[FleetState] = Signal(self, "estate")
         self.elsewhere: OtherContexts = elsewhere or NoOtherContexts()
         self.forms: CommandForms = forms or NoCommandForms()
-        self.several = SessionGroup([ContextSession(each, self.changed.publish) for each in facades], closed)
+        self.several = SessionGroup([ContextSession(each, self.changed.publish) for each in connections], closed)
         self._keys = dict(keymap or {})
         self.approval_file = ""
         """The file of the last quorum approval that was requested or signed here."""
@@ -101,7 +101,7 @@ class SessionApp(App[None]):
     @property
     def usual_interval(self) -> float:
         """The saved refresh interval of the context, or the default."""
-        return self.remembered.every.get(self.several.surveys[0].hsmctl.context.name, self._default_interval)
+        return self.remembered.every.get(self.several.surveys[0].connection.context.name, self._default_interval)
 
     @property
     def _default_interval(self) -> float:
@@ -179,7 +179,7 @@ class SessionApp(App[None]):
             self.notify(why, severity="warning", markup=False)
             return
         self.refresh_every(seconds)
-        context = self.several.surveys[0].hsmctl.context.name
+        context = self.several.surveys[0].connection.context.name
         self.remember(replace(self.remembered, every={**self.remembered.every, context: seconds}))
 
     def action_pause(self) -> None:
@@ -213,7 +213,7 @@ class SessionApp(App[None]):
     def action_region(self, names: str = "") -> None:
         """Switch to these regions of the current context; without a name, show the current one."""
         if names:
-            here = self.survey.hsmctl.context.name or None
+            here = self.survey.connection.context.name or None
             self.run_worker(self._switch((here,), _split(names)), group="move", exclusive=True)
         else:
             words = f"current region: {self.survey.estate.region}; to switch, type :region NAME, or A,B, or {ALL}"
@@ -221,14 +221,14 @@ class SessionApp(App[None]):
 
     async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
         """Close all screens and show the fleet of other contexts or regions, where `:arm` allows changes."""
-        here = self.survey.hsmctl
+        here = self.survey.connection
         try:
             found = await call(lambda: open_contexts(self.elsewhere, contexts, regions))
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return
-        for facade in found.facades:
-            facade.ask = here.ask
+        for connection in found.connections:
+            connection.ask = here.ask
         while len(self.screen_stack) > 1:
             await self.pop_screen()
         self.several = open_sessions(found, self.changed.publish)

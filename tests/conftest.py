@@ -18,7 +18,19 @@ os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated 
 for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
     os.environ.pop(name, None)  # the caller's choices are not those of the tests
 
-LONGEST = ("recorded/", "lab/", "test_packaging", "aws/", "host/", "token/", "screens/", "cluster/", "key/", "net/")
+LONGEST = (
+    "recorded/",
+    "lab/",
+    "test_packaging",
+    "aws/",
+    "host/",
+    "token/",
+    "screens/",
+    "cluster/",
+    "initialization/",
+    "key/",
+    "net/",
+)
 
 
 def pytest_addoption(parser):

@@ -27,4 +27,4 @@ def test_ruff_checks_every_python_file() -> None:
     command = [sys.executable, "-m", "ruff", "check", "--show-files", *arguments]
     checked = set(map(Path, subprocess.check_output(command, cwd=ROOT, text=True).splitlines()))
     escaped = [str(path.relative_to(ROOT)) for path in python_files() if path not in checked]
-    assert set(escaped) <= {"scripts/manual"}, "name them *.py, or add them to extend-include in pyproject.toml"
+    assert escaped == [], "name them *.py, or add them to extend-include in pyproject.toml"

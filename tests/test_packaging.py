@@ -97,7 +97,7 @@ def test_the_command_answers(installed: Path, tmp_path: Path) -> None:
 
 
 def test_the_ui_runs_headless(installed: Path, tmp_path: Path) -> None:
-    ran = run(installed / "bin" / "python", tmp_path, "-c", HEADLESS, ROOT / "tests" / "support")
+    ran = run(installed / "bin" / "python", tmp_path, "-c", HEADLESS, ROOT / "tests")
     assert "a2b3c4d5e6f" in ran.stdout.replace("&#160;", " "), ran.stderr
 
 

@@ -7,11 +7,11 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from parser_examples import examples
-from parsers import PARSERS, damaged
+from support.parser_examples import examples
+from support.parsers import PARSERS, damaged
 
 from hsmctl.base.errors import UsageError
-from hsmctl.host.io.cli_output import answer
+from hsmctl.host.io.cli_answers import answer
 from hsmctl.key.io.file_formats import file_parts
 from hsmctl.key.io.private_keys import load_private_key
 

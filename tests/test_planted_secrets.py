@@ -16,14 +16,14 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from approval_files import private_key, write_bundle
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
     Encoding,
     PrivateFormat,
     load_pem_private_key,
 )
-from softhsm_token import LABEL, MODULE, PASSWORD, USER, make_token
+from support.access.approval_files import private_key, write_bundle
+from support.token.softhsm_token import LABEL, MODULE, PASSWORD, USER, make_token
 
 from hsmctl.base.private_files import write_private
 
@@ -120,8 +120,8 @@ def test_a_traceback_has_no_secret(folder: Path) -> None:
     broken = (
         "import sys; from hsmctl.base import secret; from hsmctl.token.io import agent_tokens\n"
         "def fail(self, *a, **k): raise ZeroDivisionError(f'{a} {k} ' + next(iter(secret._LIVE.values())).reveal())\n"
-        "agent_tokens.AgentTokens.open = fail\n"
-        "from hsmctl.cli.root import run; sys.exit(run(sys.argv[1:]))"
+        "agent_tokens.Tokens.open = fail\n"
+        "from hsmctl.app.root import run; sys.exit(run(sys.argv[1:]))"
     )
     said = watched([sys.executable, "-c", broken, "-vv", "key", "list", "--on", "soft"], folder)
     (report,) = (folder / "state" / "crashes").iterdir()

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from approval_files import write_bundle
-from command_run import hsmctl
-from world import World, customer_ca
+from support.access.approval_files import write_bundle
+from support.command_run import hsmctl
+from support.world import World, customer_ca
 
 from hsmctl.access.io.approval_bundle import FileBundles
-from hsmctl.access.io.client_certificate import FileClientCertificates
+from hsmctl.access.io.client_certificate import ClientCertificates
 from hsmctl.base.settings_default import set_default_context
 from hsmctl.base.settings_loader import read
 from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -33,7 +33,7 @@ def baseline(path: Path) -> Callable[[], object]:
 
 def anchor(path: Path) -> Callable[[], object]:
     path.write_text(customer_ca())
-    return lambda: FileClientCertificates().anchor(str(path))
+    return lambda: ClientCertificates().anchor(str(path))
 
 
 def customer_certificate(path: Path) -> Callable[[], object]:

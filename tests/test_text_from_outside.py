@@ -11,12 +11,12 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
-from command_run import hsmctl
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
-from memory_clients import Stored
 from prometheus_client.parser import text_string_to_metric_families
-from world import HSMS, World, aes
+from support.command_run import hsmctl
+from support.host.memory_clients import Stored
+from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import Unreachable
 

@@ -3,28 +3,23 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import CallerIdentity
-from hsmctl.base.ports import Clock
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, ChangePreconditions
-from hsmctl.host.cli_hosts import ConsoleService
-from hsmctl.host.cli_ports import Console
+from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AdminPlans:
+class AdminPlans(Service):
     """Makes plans, and opens the client host of their steps."""
 
     noun: ClassVar[str]
     """The command noun whose playbook runs the plans."""
-    clock: Clock
-    identity: CallerIdentity
-    console: ConsoleService
-    readiness: ChangePreconditions
 
     def _plan(
         self,
@@ -39,15 +34,15 @@ class AdminPlans:
         return Plan(
             title=title,
             region=cluster.region,
-            account=self.identity.caller().account,
+            account=self.account.caller().account,
             made_at=self.clock.now(),
             cluster_id=cluster.cluster_id,
             steps=steps,
-            preconditions=self.readiness.preconditions(access, effects),
+            preconditions=self.use(ChangePreconditions).preconditions(access, effects),
             noun=self.noun,
             warnings=warnings,
         )
 
-    def _opened(self, step: Step) -> AbstractContextManager[Console]:
+    def _opened(self, step: Step) -> AbstractContextManager[CliConsole]:
         """Open cloudhsm-cli on the client host of a step."""
-        return self.console.open(step.inputs["cluster_id"], step.inputs["host"])
+        return self.connection.console.open(step.inputs["cluster_id"], step.inputs["host"])

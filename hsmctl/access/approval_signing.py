@@ -2,28 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-
-from hsmctl.access.registrations import Records, fingerprint, registered_keys
+from hsmctl.access.approvals import fingerprint, registered_keys
+from hsmctl.access.io.approval_bundle import FileBundles
 from hsmctl.base.errors import Conflict
-from hsmctl.base.ports import Clock
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import shell_word
-from hsmctl.host.cli_ports import Bundles, SigningKeys
+from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import ApprovalBundle
 from hsmctl.host.rules.user import Role, check_name
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SigningService:
+class ApprovalSigner(Service):
     """Signs bundles, without a connection to AWS or an HSM."""
-
-    clock: Clock
-    keys: SigningKeys
-    bundles: Bundles
-    ask: Callable[[str], Secret]
-    records: Records
 
     def read(self, path: str) -> ApprovalBundle:
         """Read a bundle.
@@ -31,7 +21,7 @@ class SigningService:
         Raises:
             UsageError: the file is missing or not a bundle.
         """
-        return self.bundles.read(path)
+        return FileBundles().read(path)
 
     def sign(self, path: str, user: str, key: str, *, replaced: bool = False) -> ApprovalBundle:
         """Add a signature to the bundle in a file. `replaced` accepts another key than the one known here.
@@ -41,16 +31,18 @@ class SigningService:
             Denied: other users can read the key file, or its passphrase is wrong.
             Conflict: the token has expired, or the user cannot approve, or has registered another key.
         """
-        bundle = self.bundles.read(path)
+        from hsmctl.access.signing_keys import SigningKeyOpener
+
+        bundle = FileBundles().read(path)
         if bundle.expires_at <= self.clock.now():
             ended = f"it expired at {bundle.expires_at:%H:%M:%S} UTC"
             raise Conflict("the token of this bundle", ended, f"ask {bundle.asked_by} for a new bundle")
-        factor = self.keys.open(key, lambda: self.ask(f"passphrase of {key}"))
+        factor = self.use(SigningKeyOpener).open(key, lambda: self.connection.asked(Prompt(PromptKind.PASSPHRASE, key)))
         name = check_name(user)
         if not replaced:
             self._check_key(bundle, name, fingerprint(factor.public_key))
         signed = bundle.signed(name, Role.ADMIN, factor.sign(bundle.digest))
-        self.bundles.write(path, signed)
+        FileBundles().write(path, signed)
         return signed
 
     def _check_key(self, bundle: ApprovalBundle, name: str, key: str) -> None:
@@ -64,8 +56,11 @@ class SigningService:
             raise Conflict(
                 f"{name} cannot approve", why, f"hsmctl quorum register {shell_word(name)}, then ask for a new bundle"
             )
-        known = {bundle.approvers.get(name, ""), registered_keys(self.records, bundle.cluster_id).get(name, "")} - {""}
+        known = {
+            bundle.approvers.get(name, ""),
+            registered_keys(self.journal.records, bundle.cluster_id).get(name, ""),
+        } - {""}
         if known and key not in known:
             why = f"{name} registered the key with SHA-256 {' or '.join(each[:16] for each in sorted(known))}…"
-            way_out = "sign with that key; if it was replaced from another machine, add --replaced"
-            raise Conflict(f"this is not the approval key of {name}: {key[:16]}…", why, way_out)
+            fix = "sign with that key; if it was replaced from another machine, add --replaced"
+            raise Conflict(f"this is not the approval key of {name}: {key[:16]}…", why, fix)

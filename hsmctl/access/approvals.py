@@ -2,20 +2,58 @@
 
 A token is valid for one operation, for ten minutes, and only in the session that created it. So asking, waiting and
 running the change happen in one session. If a token expires first, a new one is created and everyone signs again.
+
+cloudhsm-cli does not show a registered key. So a signature by another key would only be refused when the change runs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+import base64
+import binascii
+import hashlib
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from typing import TYPE_CHECKING
 
-from hsmctl.access.registrations import Records, registered_keys
+from hsmctl.access.io.approval_bundle import FileBundles
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted, shell_word
-from hsmctl.host.cli_ports import Approval, Bundles, Console, ConsoleSession
+from hsmctl.connection import Service
+from hsmctl.host.approval import Approval
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, QuorumTopic, approvers
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
+
+Records = Callable[[], Iterator[Mapping[str, object]]]
+"""Reads the journal, oldest record first."""
+
+
+def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
+    """What the journal keeps of a registration."""
+    return {"approver": user, "approval_key": fingerprint(public_key), "cluster_id": cluster_id}
+
+
+def registered_keys(records: Records, cluster_id: str) -> dict[str, str]:
+    """The fingerprint of the last key of each user."""
+    found = (record.get("found") for record in records() if record.get("kind") == "step-done")
+    return {
+        str(each["approver"]): str(each["approval_key"])
+        for each in found
+        if isinstance(each, Mapping) and each.get("cluster_id") == cluster_id and "approval_key" in each
+    }
+
+
+def fingerprint(public_key: str) -> str:
+    """The SHA-256 of a public key in PEM, as `openssl pkey -pubin -outform der | sha256sum` prints it."""
+    lines = [line.strip() for line in public_key.splitlines() if line.strip() and not line.startswith("-----")]
+    try:
+        return hashlib.sha256(base64.b64decode("".join(lines), validate=True)).hexdigest()
+    except binascii.Error:
+        return ""
+
 
 MAX_TOKENS = 6
 """How many tokens are created for one change, which is one hour of waiting."""
@@ -35,18 +73,14 @@ class ApprovalRequest:
     """The path of the bundle; empty if none was given."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Approvals:
+_POLL_SECONDS = 1.0
+
+
+class Approvals(Service):
     """Collects approvals."""
 
-    clock: Clock
-    bundles: Bundles
-    records: Records
-    every: float = 1.0
-    """Seconds between two reads of the bundle."""
-
     def collect(
-        self, console: Console, session: ConsoleSession, request: ApprovalRequest
+        self, console: CliConsole, session: CliSession, request: ApprovalRequest
     ) -> Generator[str, None, Approval | None]:
         """The approval; None if none is needed, or if HSMs disagree about the number: then those that need one refuse.
 
@@ -78,11 +112,11 @@ class Approvals:
         )
 
     def _request_approval(
-        self, console: Console, session: ConsoleSession, request: ApprovalRequest, needed: int
+        self, console: CliConsole, session: CliSession, request: ApprovalRequest, needed: int
     ) -> ApprovalBundle:
         """Create a token and write it into a new bundle."""
         token = _new_token(session, request)
-        keys = registered_keys(self.records, request.cluster_id)
+        keys = registered_keys(self.journal.records, request.cluster_id)
         bundle = ApprovalBundle(
             cluster_id=request.cluster_id,
             service=request.service,
@@ -93,7 +127,7 @@ class Approvals:
             token=token,
             approvers={name: keys.get(name, "") for name in approvers(console.users())},
         )
-        self.bundles.write(request.path, bundle)
+        FileBundles().write(request.path, bundle)
         return bundle
 
     def _wait_for_signatures(self, path: str, asked: ApprovalBundle) -> Generator[str, None, ApprovalBundle]:
@@ -103,12 +137,12 @@ class Approvals:
             len(bundle.signers) < asked.needs and (left := asked.expires_at - _MARGIN - self.clock.now()) > timedelta()
         ):
             yield _waiting(bundle, left)
-            self.clock.sleep(self.every)
-            bundle = asked.merged(self.bundles.collect(path))
+            self.clock.sleep(_POLL_SECONDS)
+            bundle = asked.merged(FileBundles().collect(path))
         return bundle
 
 
-def _new_token(session: ConsoleSession, request: ApprovalRequest) -> Approval:
+def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
     """Create a token. Only one can be open for a service, so an earlier one of the same admin is deleted first.
 
     Raises:
@@ -124,9 +158,9 @@ def _new_token(session: ConsoleSession, request: ApprovalRequest) -> Approval:
     except HsmctlError:
         mine = request.asked_by.lower()
         if others := sorted({each.user for each in tokens or () if each.service == request.service} - {mine}):
-            way_out = "wait until it expires, or delete it: hsmctl quorum delete --everybody"
+            fix = "wait until it expires, or delete it: hsmctl quorum delete --everybody"
             why = f"{', '.join(others)} asked for approval before, and one token can be open for a service"
-            raise Conflict(request.says, why, way_out) from None
+            raise Conflict(request.says, why, fix) from None
         if tokens is not None:
             raise
         session.delete_tokens(everybody=False)  # the list is not shown, so an earlier token may be open

@@ -1,55 +1,150 @@
-"""Checks of the CloudHSM client on client hosts, and plans to configure it."""
+"""Checks of the CloudHSM client on client hosts, and plans to configure it.
+
+A configure tool that gets addresses rewrites the whole list of servers. So the client certificate is set by a second
+run after it (user guide, configure-sdk-5; AWS does not document the order).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import pairwise
 
-from hsmctl.access.client_setup_steps import (
-    FIXED_BY_ADDRESSES,
-    CertificatePaths,
-    check_result,
-    client_uses,
-    fix_steps,
-    install_ca_step,
-    set_addresses,
-    set_certificate,
-)
+from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import CallerIdentity
-from hsmctl.base.errors import Conflict, Denied, Partial
+from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.fanout import each
+from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Plan, Step
-from hsmctl.change.rules.uses import absolute
-from hsmctl.host.ports import Clients, ClusterCas
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component, ExpectedClient, check_client
+from hsmctl.host.rules.probe import LOCAL
+
+FIXED_BY_ADDRESSES = ("addresses", "configuration", "cluster")
+"""The findings that writing the addresses fixes."""
+_BY_TOOL = (*FIXED_BY_ADDRESSES, "retry mode")
+"""The findings that only a configure tool fixes."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClientService:
+@dataclass(frozen=True, slots=True)
+class CertificatePaths:
+    """A client certificate and its private key, as paths on the client host."""
+
+    certificate: str
+    key: str
+
+    def on(self, host: str) -> CertificatePaths:
+        """The absolute paths, because applications read them in any folder.
+
+        Raises:
+            UsageError: a path on another machine is relative, or has a blank.
+        """
+        paths = [absolute(each) if host == LOCAL else each for each in (self.certificate, self.key)]
+        for path in paths:
+            if path.split() != [path]:
+                raise UsageError(f"{host}: {path}", "hsmctl cannot pass on a path with a blank", "choose another path")
+            if not path.startswith("/"):
+                raise UsageError(f"{host}: {path}", "the path is relative", "give the whole path on that host")
+        return CertificatePaths(*paths)
+
+
+def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
+    """Write these addresses instead of all others."""
+    return _run_configure(host, component, f"-a {' '.join(addresses)}")
+
+
+def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
+    """Set the client certificate of a component, if one is given."""
+    if pair is None:
+        return ()
+    options = f"--client-cert-hsm-tls-file {pair.certificate} --client-key-hsm-tls-file {pair.key}"
+    return (_run_configure(host, component, options),)
+
+
+def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
+    """Write the certificate of the customer CA, PEM, to a path on the host.
+
+    Raises:
+        Conflict: the file holds a key.
+    """
+    if holds_key(state.ca_files.get(path, "").encode()):
+        hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
+        raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
+    path = absolute(path) if state.host == LOCAL else path
+    return _step(AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", host=state.host, path=path, pem=ca)
+
+
+def client_uses(step: Step, _: StepResults) -> Uses:
+    """The host of a step, and the files that it names on this machine; `ca` is a file of earlier versions."""
+    inputs = step.inputs
+    named = (value for option, value in pairwise(inputs.get("options", "").split()) if option.endswith("-file"))
+    on_host = (inputs.get("path", ""), *named) if inputs["host"] == LOCAL else ()
+    return Uses(files=(inputs.get("ca", ""), *on_host), clients=(inputs["host"],))
+
+
+def check_result(host: str, addresses: Sequence[str], pair: CertificatePaths | None) -> Step:
+    """Check the host afterwards, with the addresses and the certificate that it must have."""
+    shown = pair.certificate if pair else ""
+    says = f"check the configuration of {host}"
+    return _step(
+        AccessAction.CHECK_CLIENT, says, Effect.WAIT, host=host, addresses=" ".join(addresses), certificate=shown
+    )
+
+
+def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: Sequence[str], ca: str) -> list[Step]:
+    """The steps for the findings, each once. The availability check and the clock have no step."""
+    paths = {component.name: component.path for component in state.components}
+    by_hand = {component.name for component in state.components if not component.own_tool}
+    files = {
+        component.name: [each.ca_file for each in component.configuration.clusters if each.ca_file]
+        for component in state.components
+        if component.configuration
+    }
+    known: Mapping[str, Callable[[str], Sequence[Step]]] = {
+        **dict.fromkeys(FIXED_BY_ADDRESSES, lambda name: [set_addresses(state.host, name, addresses)]),
+        "CA": lambda name: [install_ca_step(state, path, ca) for path in files.get(name, ())],
+        "retry mode": lambda name: [_run_configure(state.host, name, "--default-retry-mode standard")],
+        "mode": lambda name: [_restrict_mode(state.host, paths[name])],
+    }
+    steps: list[Step] = []
+    for finding in findings:
+        if finding.fix and finding.what in known and not (finding.component in by_hand and finding.what in _BY_TOOL):
+            steps += [step for step in known[finding.what](finding.component) if step not in steps]
+    return steps
+
+
+def _run_configure(host: str, component: str, options: str) -> Step:
+    says = f"configure-{component} {options}"
+    return _step(AccessAction.CONFIGURE_CLIENT, says, host=host, component=component, options=options)
+
+
+def _restrict_mode(host: str, path: str) -> Step:
+    path = absolute(path) if host == LOCAL else path
+    return _step(AccessAction.CLOSE_FILE, f"allow only the owner to change {path}", host=host, path=path)
+
+
+def _step(action: str, says: str, effect: Effect = Effect.CHANGE, **inputs: str) -> Step:
+    return Step(action=action, says=says, effect=effect, inputs=inputs)
+
+
+class ClientSetups(Service):
     """The client hosts of the context."""
 
-    clock: Clock
-    identity: CallerIdentity
-    clients: Clients
-    cas: ClusterCas
-
-    @property
     def playbook(self) -> Playbook:
         """How the steps of client plans are run."""
         return Playbook(
             {
-                Action.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
-                Action.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
-                Action.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
-                Action.CHECK_CLIENT: Runner(self._check, uses=client_uses),
+                AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
+                AccessAction.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
+                AccessAction.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
+                AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
             }
         )
 
@@ -58,10 +153,10 @@ class ClientService:
     ) -> Iterator[tuple[str, Outcome[tuple[ClientFinding, ...]]]]:
         """Check client hosts; yields each result when it arrives, none later than `seconds` from now."""
         deadline = self.clock.monotonic() + seconds
-        chosen = tuple(hosts) or self.clients.names()
+        chosen = tuple(hosts) or self.connection.clients.names()
 
         def look(host: str) -> tuple[ClientFinding, ...]:
-            return self._findings(cluster, self.clients.look(host))
+            return self._findings(cluster, self.connection.clients.look(host))
 
         return each(chosen, look, clock=self.clock, deadline=deadline)
 
@@ -118,8 +213,10 @@ class ClientService:
 
     def _ca(self, path: str, cluster: Cluster) -> str:
         """The certificate in this file or in the context's; raises Conflict if it is not the cluster's CA."""
-        pem = self.cas.own(absolute(path))
-        self.cas.ends(pem, cluster)
+        from hsmctl.cluster.io.cluster_ca import CustomerCas
+
+        pem = self.use(CustomerCas).own(absolute(path))
+        self.use(CustomerCas).ends(pem, cluster)
         return pem
 
     def _changeable(self, host: str) -> ClientState:
@@ -128,10 +225,10 @@ class ClientService:
         Raises:
             Denied: the login cannot change its files.
         """
-        state = self.clients.look(host)
+        state = self.connection.clients.look(host)
         if state.locked:
-            way_out = "set sudo = true for this client in the context, and allow it in sudoers without a password"
-            raise Denied(f"the CloudHSM client of {host}", state.locked, way_out)
+            fix = "set sudo = true for this client in the context, and allow it in sudoers without a password"
+            raise Denied(f"the CloudHSM client of {host}", state.locked, fix)
         return state
 
     def _configurable(self, cluster: Cluster, state: ClientState) -> Sequence[str]:
@@ -145,8 +242,8 @@ class ClientService:
         for component in state.components:
             if component.configuration and len(component.configuration.clusters) > 1:
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
-                way_out = "run the configure tool on that host, with remove-cluster and add-cluster"
-                raise Conflict(f"{state.host}: {component.path}", why, way_out)
+                fix = "run the configure tool on that host, with remove-cluster and add-cluster"
+                raise Conflict(f"{state.host}: {component.path}", why, fix)
             found = component.configuration
             if component.own_tool and found and found.clusters and not found.of(cluster.cluster_id):
                 why = f"it is configured for {found.clusters[0].cluster_id}, and new addresses would not change that"
@@ -156,11 +253,11 @@ class ClientService:
 
     def _check_pair(self, host: str, pair: CertificatePaths) -> None:
         """Check that a client certificate and its key exist on the host."""
-        if "-----BEGIN CERTIFICATE-----" not in self.clients.read(host, pair.certificate):
+        if "-----BEGIN CERTIFICATE-----" not in self.connection.clients.read(host, pair.certificate):
             raise Conflict(
                 f"{host}: {pair.certificate}", "not a certificate in PEM", "give the path of the client certificate"
             )
-        self.clients.check_key(host, pair.key)
+        self.connection.clients.check_key(host, pair.key)
 
     def _findings(self, cluster: Cluster, state: ClientState) -> tuple[ClientFinding, ...]:
         trusted = {path: ends for path, pem in state.ca_files.items() if (ends := self._ends(pem, cluster))}
@@ -171,36 +268,40 @@ class ClientService:
 
     def _ends(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""
+        from hsmctl.cluster.io.cluster_ca import CustomerCas
+
         try:
-            return self.cas.ends(pem, cluster)
+            return self.use(CustomerCas).ends(pem, cluster)
         except Conflict:
             return None
 
-    def _configure(self, step: Step, _: Found) -> Wait[Found]:
+    def _configure(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = step.inputs
         yield f"running configure-{inputs['component']} on {inputs['host']}"
-        self.clients.configure(inputs["host"], inputs["component"], inputs["options"].split())
+        self.connection.clients.configure(inputs["host"], inputs["component"], inputs["options"].split())
         return {}
 
-    def _close_file(self, step: Step, _: Found) -> Wait[Found]:
+    def _close_file(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield f"changing the mode of {step.inputs['path']} on {step.inputs['host']}"
-        self.clients.close_file(step.inputs["host"], step.inputs["path"])
+        self.connection.clients.close_file(step.inputs["host"], step.inputs["path"])
         return {}
 
-    def _install_ca(self, step: Step, _: Found) -> Wait[Found]:
+    def _install_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        from hsmctl.cluster.io.cluster_ca import CustomerCas
+
         yield f"writing {step.inputs['path']} on {step.inputs['host']}"
-        pem = step.inputs.get("pem") or self.cas.own(step.inputs["ca"])
-        self.clients.install_ca(step.inputs["host"], step.inputs["path"], pem)
+        pem = step.inputs.get("pem") or self.use(CustomerCas).own(step.inputs["ca"])
+        self.connection.clients.install_ca(step.inputs["host"], step.inputs["path"], pem)
         return {}
 
-    def _check(self, step: Step, _: Found) -> Wait[Found]:
+    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that the host is configured now.
 
         Raises:
             Partial: a component is not.
         """
         yield "checking the configuration"
-        state, shown = self.clients.look(step.inputs["host"]), step.inputs["certificate"]
+        state, shown = self.connection.clients.look(step.inputs["host"]), step.inputs["certificate"]
         wanted = set(step.inputs["addresses"].split())
         wrong = [each.name for each in state.components if each.own_tool and not _is_set(each, wanted, shown)]
         if wrong:
@@ -216,7 +317,7 @@ class ClientService:
         return Plan(
             title=title,
             region=cluster.region,
-            account=self.identity.caller().account,
+            account=self.account.caller().account,
             made_at=self.clock.now(),
             cluster_id=None,
             subject=f"client-{host}",

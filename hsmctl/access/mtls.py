@@ -9,23 +9,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime
+from typing import TYPE_CHECKING
 
+from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_login import Admins
 from hsmctl.access.admin_plans import AdminPlans
-from hsmctl.access.ports import ClientCertificates
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import KeyStores
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Reader, Runner
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
-from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, admin_uses, host_uses
-from hsmctl.host.cli_ports import Approval, ConsoleSession
-from hsmctl.host.ports import Clients
+from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses, host_uses
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.mtls import (
     LEAST_HOSTS,
     LEAST_LIFE,
@@ -40,6 +40,9 @@ from hsmctl.host.rules.mtls import (
 )
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
 
 KMS = "no-key-store"
 ANCHORS = "anchors-everywhere"
@@ -64,27 +67,20 @@ _WAYS_OUT: Mapping[str, str] = {
 _EFFECTS = ChangeEffects(service=QuorumTopic.CLUSTER)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MtlsService(AdminPlans):
+class MutualTls(AdminPlans):
     """Trust anchors and enforcement."""
 
     noun = "mtls"
-    admins: Admins
-    clients: Clients
-    certificates: ClientCertificates
-    key_stores: Callable[[], KeyStores]
-    cluster: Callable[[str], Cluster]
 
-    @property
     def playbook(self) -> Playbook:
         """How the steps of mTLS plans are run."""
-        runners = {
-            Action.REGISTER_ANCHOR: Runner(self._register, self._registered, uses=_with_anchor_file(admin_uses)),
-            Action.DEREGISTER_ANCHOR: Runner(self._deregister, self._deregistered, uses=admin_uses),
-            Action.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
-            Action.SET_ENFORCEMENT: Runner(self._enforce, lambda _, __: None, uses=admin_uses),
+        runners: dict[str, Runner] = {
+            AccessAction.REGISTER_ANCHOR: Runner(self._register, self._registered, uses=_with_anchor_file(admin_uses)),
+            AccessAction.DEREGISTER_ANCHOR: Runner(self._deregister, self._deregistered, uses=admin_uses),
+            AccessAction.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
+            AccessAction.SET_ENFORCEMENT: Runner(self._enforce, lambda _, __: None, uses=admin_uses),
         }
-        return Playbook(runners, {**self.readiness.readers, **self._interlocks}, self._looking)
+        return Playbook(runners, {**self.use(ChangePreconditions).readers, **self._interlocks}, self._looking)
 
     @property
     def _interlocks(self) -> Mapping[str, Reader]:
@@ -93,12 +89,12 @@ class MtlsService(AdminPlans):
     @contextmanager
     def _looking(self) -> Iterator[Mapping[str, Reader]]:
         """The readers that check all preconditions again at the same time."""
-        with self.readiness.looking() as readers:
+        with self.use(ChangePreconditions).looking() as readers:
             yield {**readers, **self._interlocks}
 
     def state(self, cluster: Cluster, host: str | None = None) -> MtlsState:
         """Read the trust anchors with coverage and expiry, and check the certificate of each client host; no login."""
-        with self.console.open(cluster.cluster_id, host) as console:
+        with self.connection.console.open(cluster.cluster_id, host) as console:
             anchors = console.anchors()
             return MtlsState(
                 cluster_id=cluster.cluster_id,
@@ -117,13 +113,19 @@ class MtlsService(AdminPlans):
             UsageError: the file is not an allowed CA certificate.
             Conflict: two other anchors are registered already.
         """
+        from hsmctl.access.io.client_certificate import ClientCertificates
+
         path = absolute(path)
-        certificate = self.certificates.anchor(path)
+        certificate = ClientCertificates().anchor(path)
         known = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
         if certificate.strip() not in known and len(known) >= MAX_ANCHORS:
             raise Conflict("no more trust anchors", f"a cluster can have {MAX_ANCHORS}", "hsmctl mtls deregister 0x…")
-        register = access.step(Action.REGISTER_ANCHOR, f"register {path} as a trust anchor", certificate=certificate)
-        check = access.step(Action.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, certificate=certificate)
+        register = access.step(
+            AccessAction.REGISTER_ANCHOR, f"register {path} as a trust anchor", certificate=certificate
+        )
+        check = access.step(
+            AccessAction.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, certificate=certificate
+        )
         return self._plan(cluster, access, "register a trust anchor", (register, check), _EFFECTS)
 
     def plan_deregister(self, cluster: Cluster, access: AdminAccess, reference: str) -> Plan:
@@ -138,7 +140,7 @@ class MtlsService(AdminPlans):
                 f"no trust anchor {reference}", f"the cluster has: {', '.join(known) or 'none'}", "hsmctl mtls status"
             )
         step = access.step(
-            *(Action.DEREGISTER_ANCHOR, f"deregister trust anchor {reference}", Effect.DESTROY),
+            *(AccessAction.DEREGISTER_ANCHOR, f"deregister trust anchor {reference}", Effect.DESTROY),
             reference=reference,
         )
         return self._plan(cluster, access, f"deregister trust anchor {reference}", (step,), _EFFECTS)
@@ -158,7 +160,7 @@ class MtlsService(AdminPlans):
         tightens = level is MtlsEnforcement.CLUSTER
         effect = Effect.DESTROY if tightens else Effect.CHANGE
         says = "require a client certificate" if tightens else "allow connections without a client certificate"
-        step = access.step(Action.SET_ENFORCEMENT, says, effect, level=level)
+        step = access.step(AccessAction.SET_ENFORCEMENT, says, effect, level=level)
         extra = tuple(self._interlock(key, cluster, access) for key in _INTERLOCKS) if tightens else ()
         warnings = ("connections without a client certificate are dropped at once",) if tightens else ()
         plan = self._plan(cluster, access, f"mTLS enforcement: {level}", (step,), _EFFECTS, warnings)
@@ -168,21 +170,23 @@ class MtlsService(AdminPlans):
         inputs = {"cluster_id": cluster.cluster_id, "host": access.host}
         return self._look_again(Precondition(what=_WHATS[key], holds=False, key=key, inputs=inputs), {})
 
-    def _look_again(self, precondition: Precondition, _: Found) -> Precondition:
+    def _look_again(self, precondition: Precondition, _: StepResults) -> Precondition:
         """Check a precondition again. If it cannot be checked, it is not met."""
-        cluster = self.cluster(precondition.inputs["cluster_id"])
+        cluster = self.account.cluster(precondition.inputs["cluster_id"])
         try:
             wrong = self._wrong(precondition.key, cluster, precondition.inputs["host"])
         except HsmctlError as error:
             wrong = f"unknown: {error}"
-        return replace(precondition, holds=not wrong, why=wrong, way_out=_WAYS_OUT[precondition.key])
+        return replace(precondition, holds=not wrong, why=wrong, fix=_WAYS_OUT[precondition.key])
 
     def _wrong(self, key: str, cluster: Cluster, host: str) -> str:
         """Why a precondition is not met; empty if it is met."""
         if key == KMS:
-            return ", ".join(each.name for each in self.key_stores().all() if each.cluster_id == cluster.cluster_id)
+            return ", ".join(
+                each.name for each in self.use(AwsKeyStores).all() if each.cluster_id == cluster.cluster_id
+            )
         if key == ADMIN:
-            with self.console.open(cluster.cluster_id, host) as console:
+            with self.connection.console.open(cluster.cluster_id, host) as console:
                 return admin_problem(console.users())
         state = self.state(cluster, host)
         return {ANCHORS: missing_anchors, LASTING: self._ending, HOSTS: too_few_hosts}[key](state)
@@ -199,40 +203,46 @@ class MtlsService(AdminPlans):
 
     def _hosts(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
         """For each client host, why it presents no valid certificate; empty if it does."""
-        return {host: self._shown(host, cluster_id, anchors) for host in self.clients.names()}
+        return {host: self._shown(host, cluster_id, anchors) for host in self.connection.clients.names()}
 
     def _shown(self, host: str, cluster_id: str, anchors: Sequence[Anchor]) -> str:
+        from hsmctl.access.io.client_certificate import ClientCertificates
+
         try:
-            with self.console.open(cluster_id, host) as console:
+            with self.connection.console.open(cluster_id, host) as console:
                 entry = console.configuration().of(cluster_id)
                 if entry is None or not entry.client_certificate:
                     return "no client certificate in its configuration"
-                pem = self.clients.read(host, entry.client_certificate)
-                self.certificates.check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
+                pem = self.connection.clients.read(host, entry.client_certificate)
+                ClientCertificates().check(
+                    pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE
+                )
                 return "" if console.hsms() else "not connected to any HSM"
         except (Conflict, Unreachable, Denied, UsageError) as error:
             return str(error)
 
     def _ends(self, certificate: str) -> datetime | None:
+        from hsmctl.access.io.client_certificate import ClientCertificates
+
         try:
-            return self.certificates.ends(certificate)
+            return ClientCertificates().ends(certificate)
         except UsageError:
             return None
 
-    def _register(self, step: Step, _: Found) -> Wait[Found]:
+    def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
         certificate = self._certificate(step)
 
-        def act(session: ConsoleSession, approval: Approval | None) -> None:
+        def act(session: CliSession, approval: Approval | None) -> None:
             session.register_anchor(certificate, approval)
 
-        yield from self.admins.act(step, QuorumTopic.CLUSTER, act)
+        yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
         return {}
 
-    def _registered(self, step: Step, _: Found) -> Found | None:
+    def _registered(self, step: Step, _: StepResults) -> StepResults | None:
         anchor = self._anchor(step)
         return {} if anchor and anchor.coverage == FULL else None
 
-    def _check(self, step: Step, _: Found) -> Wait[Found]:
+    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that every HSM has the anchor.
 
         Raises:
@@ -247,31 +257,33 @@ class MtlsService(AdminPlans):
             )
         return {"trust_anchor": anchor.reference, "coverage": anchor.coverage}
 
-    def _deregister(self, step: Step, _: Found) -> Wait[Found]:
+    def _deregister(self, step: Step, _: StepResults) -> Wait[StepResults]:
         reference = step.inputs["reference"]
-        yield from self.admins.act(
+        yield from self.use(Admins).act(
             step, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
         )
         return {}
 
-    def _deregistered(self, step: Step, _: Found) -> Found | None:
+    def _deregistered(self, step: Step, _: StepResults) -> StepResults | None:
         with self._opened(step) as console:
             known = [anchor.reference for anchor in console.anchors()]
         return None if step.inputs["reference"] in known else {}
 
-    def _enforce(self, step: Step, _: Found) -> Wait[Found]:
+    def _enforce(self, step: Step, _: StepResults) -> Wait[StepResults]:
         level, seen = MtlsEnforcement(step.inputs["level"]), []
 
-        def act(session: ConsoleSession, approval: Approval | None) -> None:
+        def act(session: CliSession, approval: Approval | None) -> None:
             session.set_enforcement(level, approval)
             seen.append(session.enforcement())
 
-        yield from self.admins.act(step, QuorumTopic.CLUSTER, act)
+        yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
         return {"mtls_enforcement": seen[0]}
 
     def _certificate(self, step: Step) -> str:
         """The trust anchor of a step; earlier versions stored only its path."""
-        return step.inputs.get("certificate") or self.certificates.anchor(step.inputs["path"])
+        from hsmctl.access.io.client_certificate import ClientCertificates
+
+        return step.inputs.get("certificate") or ClientCertificates().anchor(step.inputs["path"])
 
     def _anchor(self, step: Step) -> Anchor | None:
         wanted = self._certificate(step).strip()
@@ -279,8 +291,8 @@ class MtlsService(AdminPlans):
             return next((each for each in console.anchors() if each.certificate.strip() == wanted), None)
 
 
-def _with_anchor_file(uses: Callable[[Step, Found], Uses]) -> Callable[[Step, Found], Uses]:
-    def with_file(step: Step, found: Found) -> Uses:
+def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
+    def with_file(step: Step, found: StepResults) -> Uses:
         used = uses(step, found)
         return replace(used, files=(*used.files, step.inputs.get("path", "")))
 

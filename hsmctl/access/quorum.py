@@ -6,23 +6,28 @@ every connected HSM has the registration.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
+from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_login import Admins
 from hsmctl.access.admin_plans import AdminPlans
-from hsmctl.access.registrations import registration
+from hsmctl.access.approvals import registration
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Plan, Step
-from hsmctl.host.change_preconditions import AdminAccess, ChangeEffects, admin_uses
-from hsmctl.host.cli_ports import Approval, ConsoleSession, SigningKeys
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses
+from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
 from hsmctl.host.rules.user import HsmUser, Role, find
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,25 +44,20 @@ class QuorumState:
     admins: tuple[HsmUser, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QuorumService(AdminPlans):
+class Quorums(AdminPlans):
     """Approvals of clusters."""
 
     noun = "quorum"
-    admins: Admins
-    keys: SigningKeys
-    ask: Callable[[str], Secret]
 
-    @property
     def playbook(self) -> Playbook:
         """How the steps of quorum plans are run."""
         # A registration does not show its key, so register and delete are simply repeated after an interruption.
-        runners = {
-            Action.REGISTER_APPROVER: Runner(self._register, lambda _, __: None, uses=admin_uses),
-            Action.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses),
-            Action.DELETE_TOKENS: Runner(self._delete, lambda _, __: None, uses=admin_uses),
+        runners: dict[str, Runner] = {
+            AccessAction.REGISTER_APPROVER: Runner(self._register, lambda _, __: None, uses=admin_uses),
+            AccessAction.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses),
+            AccessAction.DELETE_TOKENS: Runner(self._delete, lambda _, __: None, uses=admin_uses),
         }
-        return Playbook(runners, self.readiness.readers, self.readiness.looking)
+        return Playbook(runners, self.use(ChangePreconditions).readers, self.use(ChangePreconditions).looking)
 
     def state(self, cluster: Cluster, host: str | None = None) -> QuorumState:
         """Read quorum values, approvers and open tokens, without a login.
@@ -66,7 +66,7 @@ class QuorumService(AdminPlans):
             Conflict: no client host has cloudhsm-cli.
             Unreachable: no client host, or no HSM, answered.
         """
-        with self.console.open(cluster.cluster_id, host) as console:
+        with self.connection.console.open(cluster.cluster_id, host) as console:
             values, tokens = console.quorum()
             return QuorumState(
                 cluster_id=cluster.cluster_id,
@@ -82,7 +82,9 @@ class QuorumService(AdminPlans):
         """Plan to register the admin who logs in as an approver with this key. It replaces an earlier key."""
         find(self.state(cluster, access.host).admins, access.admin)
         key = planned_key(key)
-        step = access.step(Action.REGISTER_APPROVER, f"register {key} as the approval key of {access.admin}", key=key)
+        step = access.step(
+            AccessAction.REGISTER_APPROVER, f"register {key} as the approval key of {access.admin}", key=key
+        )
         return self._plan(
             cluster, access, f"register {access.admin} as an approver", (step,), ChangeEffects(user=access.admin)
         )
@@ -97,7 +99,7 @@ class QuorumService(AdminPlans):
         state = self.state(cluster, access.host)
         check_value(state.admins, state.values, service, value)
         says = f"set the approvals for {service} to {_said(approvals(value))} (now {_said(state.values[service])})"
-        step = access.step(Action.SET_QUORUM, says, service=service, value=str(value))
+        step = access.step(AccessAction.SET_QUORUM, says, service=service, value=str(value))
         effects, title = ChangeEffects(service=QuorumTopic.QUORUM), f"quorum {service} = {_said(approvals(value))}"
         return self._plan(cluster, access, title, (step,), effects, _open_to_one(state.values, service, value))
 
@@ -105,35 +107,37 @@ class QuorumService(AdminPlans):
         """Plan to delete the admin's open tokens, or those of all users."""
         whose = "all users" if everybody else access.admin
         step = access.step(
-            Action.DELETE_TOKENS, f"delete the open tokens of {whose}", everybody="yes" if everybody else ""
+            AccessAction.DELETE_TOKENS, f"delete the open tokens of {whose}", everybody="yes" if everybody else ""
         )
         return self._plan(cluster, access, f"delete the quorum tokens of {whose}", (step,), ChangeEffects())
 
-    def _register(self, step: Step, _: Found) -> Wait[Found]:
+    def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        from hsmctl.access.signing_keys import SigningKeyOpener
+
         key = step.inputs["key"]
-        factor = self.keys.open(key, lambda: self.ask(f"passphrase of {key}"))
-        yield from self.admins.act(step, None, lambda session, _: session.register_approver(factor))
+        factor = self.use(SigningKeyOpener).open(key, lambda: self.connection.asked(Prompt(PromptKind.PASSPHRASE, key)))
+        yield from self.use(Admins).act(step, None, lambda session, _: session.register_approver(factor))
         return registration(step.inputs["cluster_id"], step.inputs["admin"].lower(), factor.public_key)
 
-    def _set(self, step: Step, _: Found) -> Wait[Found]:
+    def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
         service, value = QuorumTopic(step.inputs["service"]), int(step.inputs["value"])
 
-        def act(session: ConsoleSession, approval: Approval | None) -> None:
+        def act(session: CliSession, approval: Approval | None) -> None:
             session.set_quorum_value(service, value, approval)
 
-        yield from self.admins.act(step, QuorumTopic.QUORUM, act)
+        yield from self.use(Admins).act(step, QuorumTopic.QUORUM, act)
         return {f"quorum_{service}": str(value)}
 
-    def _is_set(self, step: Step, _: Found) -> Found | None:
+    def _is_set(self, step: Step, _: StepResults) -> StepResults | None:
         """The value, if it is already set."""
         service, value = step.inputs["service"], step.inputs["value"]
         with self._opened(step) as console:
             now = console.quorum()[0].get(service)
         return {f"quorum_{service}": value} if now == approvals(int(value)) else None
 
-    def _delete(self, step: Step, _: Found) -> Wait[Found]:
+    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
         everybody = bool(step.inputs["everybody"])
-        yield from self.admins.act(step, None, lambda session, _: session.delete_tokens(everybody=everybody))
+        yield from self.use(Admins).act(step, None, lambda session, _: session.delete_tokens(everybody=everybody))
         return {}
 
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 
+from hsmctl.access.io.signing_key_file import FileSigningKeys
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.host.cli_ports import SigningKey, SigningKeys
+from hsmctl.connection import Service
+from hsmctl.host.approval import SigningKey
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeyUse
@@ -20,15 +21,8 @@ _SECONDS = 60.0
 """The time limit for one signature, including connection and login."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SigningPlaces:
+class SigningKeyOpener(Service):
     """Opens a key by its path, or by its `pkcs11:` URI if it is on a token of the context."""
-
-    files: SigningKeys
-    certificates: Callable[[], KeyCertificates]
-    use: Callable[[], KeyUse]
-    tokens: Callable[[], Mapping[str, Replica]]
-    """The tokens of the context, by their labels and by their names."""
 
     def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
         """Open a key. A key on a token is searched now; each signature needs a login with the PIN.
@@ -39,10 +33,10 @@ class SigningPlaces:
             Denied: the PIN is refused, other users can read the file, or its passphrase is wrong.
         """
         if not place.startswith(SCHEME):
-            return self.files.open(place, passphrase, for_hsm=for_hsm)
+            return FileSigningKeys().open(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
         replica = self._token(name.uri)
-        key, public = self.certificates().public((replica,), name, seconds=_SECONDS)
+        key, public = self.use(KeyCertificates).public((replica,), name, seconds=_SECONDS)
         is_ec = key.key_type == "EC"
         if not is_ec and key.key_type != "RSA":
             raise UsageError(place, "not an RSA or EC key", "hsmctl key generate rsa --size 2048")
@@ -53,12 +47,12 @@ class SigningPlaces:
 
         def sign(digest: bytes) -> bytes:
             options = SignatureOptions(algorithm="ecdsa" if is_ec else "rsa-pkcs", der=is_ec, prehashed=True)
-            return self.use().sign((replica,), name, [digest], options, seconds=_SECONDS).signature
+            return self.use(KeyUse).sign((replica,), name, [digest], options, seconds=_SECONDS).signature
 
         return SigningKey(public.decode(), sign)
 
     def _token(self, uri: Uri) -> Replica:
-        known = self.tokens()
+        known = self._tokens()
         wanted = (uri.token or b"").decode(errors="replace")
         if wanted not in known:
             have = ", ".join(known) or "none"
@@ -68,3 +62,11 @@ class SigningPlaces:
                 "'pkcs11:token=…;object=…'",
             )
         return known[wanted]
+
+    def _tokens(self) -> Mapping[str, Replica]:
+        """The context's tokens; in the lab, each HSM is one too."""
+        clusters = self.plane.clusters() if self.connection.in_lab else ()
+        return {
+            **{each.name: each for cluster in clusters for each in self.connection.replicas(cluster)},
+            **self.connection.tokens_by_name(),
+        }

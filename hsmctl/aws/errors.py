@@ -66,6 +66,10 @@ _REGIONS = "enable the region in the AWS console (Account, AWS Regions), or leav
 _CREDENTIALS = "check the profile, or log in again: aws sso login"
 
 
+class CloudHsmRefusal(Conflict):
+    """The CloudHSM service refused a request, for example because of the cluster's state."""
+
+
 @contextmanager
 def translated(action: str) -> Iterator[None]:
     """Translate the errors that boto3 raises during `action`, which is written as in IAM.
@@ -144,10 +148,13 @@ def _refusal(action: str, error: ClientError) -> HsmctlError:
         return Denied(NOT_ENABLED, why, _REGIONS)
     if code in _FOREIGN:
         return Denied(UNKNOWN_CREDENTIALS, why, _CREDENTIALS)
-    if action.startswith("kms:") and code in _KMS_HINTS:
+    service = action.partition(":")[0]
+    if service == "kms" and code in _KMS_HINTS:
         return Conflict(f"{action} refused", ": ".join(filter(None, (code, why))), _KMS_HINTS[code])
     if code in _REFUSED:
-        return Conflict(f"{action} refused", why or code, "hsmctl cluster list")
+        return (CloudHsmRefusal if service == "cloudhsm" else Conflict)(
+            f"{action} refused", why or code, "hsmctl cluster list"
+        )
     if metadata["HTTPStatusCode"] == 501:
         return UsageError(action, why or code, "do this on AWS")
     retries = metadata.get("RetryAttempts", 0)

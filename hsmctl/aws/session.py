@@ -1,6 +1,8 @@
 """Connects to AWS: credentials, endpoints, retries, and the caller's identity from STS.
 
 boto3 is imported only when a request is made, because it takes long to load.
+
+Other changes are sent once: cloudhsmv2 has no client token, and a change without an answer may have happened.
 """
 
 from __future__ import annotations
@@ -8,15 +10,14 @@ from __future__ import annotations
 import time
 import warnings
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cached_property, partial
-from threading import Lock
+from threading import Lock, RLock
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from hsmctl import __version__
-from hsmctl.aws.control_plane import CloudHsmPlane as CloudHsmPlane
+from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import translated
-from hsmctl.aws.ports import Caller
-from hsmctl.aws.throttling import ThrottlingRetry
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.loopback import is_loopback
 from hsmctl.base.secret import Secret
@@ -29,6 +30,50 @@ if TYPE_CHECKING:
     from mypy_boto3_cloudhsmv2 import CloudHSMV2Client
     from mypy_boto3_sts import STSClient
     from mypy_boto3_sts.type_defs import GetCallerIdentityResponseTypeDef
+
+TRIES = 5
+_FIRST_PAUSE = 0.5
+_CODES = frozenset({"Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"})
+
+
+class ThrottlingRetry:
+    """A boto3 client that repeats throttled calls; the pause doubles each time."""
+
+    def __init__(self, client: Any, sleep: Callable[[float], None] = time.sleep) -> None:  # noqa: ANN401 - any client
+        self._client = client
+        self._sleep = sleep
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        """The operation of this name."""
+        operation = getattr(self._client, name)
+
+        def call(**asked: object) -> Any:  # noqa: ANN401 - any answer
+            return self._sent(operation, asked)
+
+        return call
+
+    def _sent(self, operation: Callable[..., Any], asked: dict[str, object]) -> Any:  # noqa: ANN401 - any answer
+        from botocore.exceptions import ClientError
+
+        for attempt in range(1, TRIES + 1):
+            try:
+                return operation(**asked)
+            except ClientError as error:
+                if error.response["Error"]["Code"] not in _CODES or attempt == TRIES:
+                    # `aws_error` counts the tries with this value.
+                    error.response["ResponseMetadata"]["RetryAttempts"] = attempt - 1
+                    raise
+                self._sleep(_FIRST_PAUSE * 2 ** (attempt - 1))
+        raise AssertionError("unreachable")
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """The caller's account and ARN (STS GetCallerIdentity)."""
+
+    account: str
+    arn: str
+
 
 Answer = TypeVar("Answer")
 
@@ -83,7 +128,8 @@ class Aws:
         self._time_limit = time_limit
         self._began = time.monotonic()
         self._local = endpoint_url is not None and is_loopback(endpoint_url)
-        self._making = Lock()  # boto3 can create clients in only one thread at a time
+        self._making = RLock()  # boto3 can create clients in only one thread at a time
+        self._clients: dict[tuple[str, str, bool], object] = {}
         self._counting = Lock()
         self.requests = 0
         """Number of requests sent, including pages and retries."""
@@ -91,9 +137,9 @@ class Aws:
         """Called with the service of each request before it is sent; it may wait."""
 
     @cached_property
-    def plane(self) -> CloudHsmPlane:
+    def plane(self) -> ControlPlane:
         """The cloudhsmv2 service."""
-        return CloudHsmPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
+        return ControlPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
 
     def regions(self) -> list[str]:
         """The regions of the session's partition with CloudHSM; without those that the account has not enabled."""
@@ -103,7 +149,7 @@ class Aws:
             known = list(self._boto3.get_available_regions("cloudhsmv2", partition_name=partition))
         try:
             with translated("ec2:DescribeRegions"):
-                answer = cast("Any", self.client("ec2", here or known[0])).describe_regions()
+                answer = self.client("ec2", here or known[0]).describe_regions()
         except HsmctlError:
             # Without this permission the regions that are not enabled fail one by one.
             return known
@@ -114,23 +160,32 @@ class Aws:
         """A cloudhsmv2 client for changes: it repeats a request only if AWS throttled it."""
         return self._changing()
 
-    def changing_client(self, service: str) -> ThrottlingRetry:
+    def changing_client(self, service: str) -> Any:  # noqa: ANN401 - boto3 makes its classes
         """The same for another AWS service in the session's region."""
-        endpoint_url = self._endpoint_url if self._local else None
-        return ThrottlingRetry(self._connect(service, self.plane.region, endpoint_url, 1, _CHANGE_SECONDS))
+        return self._shared(service, self.plane.region, changes=True)
 
-    def plane_in(self, region: str, tries: int) -> CloudHsmPlane:
+    def plane_in(self, region: str, tries: int) -> ControlPlane:
         """The cloudhsmv2 service of another region."""
         client = self._connect("cloudhsmv2", region, self._endpoint_url if self._local else None, tries)
-        return CloudHsmPlane(lambda: region, lambda: cast("CloudHSMV2Client", client), self._changing)
+        return ControlPlane(lambda: region, lambda: cast("CloudHSMV2Client", client), self._changing)
 
     def identity(self, account_id: str | None = None) -> StsIdentity:
         """The caller's identity; if `account_id` is given, the caller must belong to it."""
         return StsIdentity(self._sts, account_id, self._in_time)
 
-    def client(self, service: str, region: str) -> BaseClient:
-        """A client of another AWS service; the custom endpoint counts only if it is the lab."""
-        return self._connect(service, region, self._endpoint_url if self._local else None, self._tries)
+    def client(self, service: str, region: str | None = None) -> Any:  # noqa: ANN401 - boto3 makes its classes
+        """The client that reads from an AWS service, by default in the session's region."""
+        return self._shared(service, region or self.plane.region, changes=False)
+
+    def _shared(self, service: str, region: str, *, changes: bool) -> object:
+        """One client for all who ask; the custom endpoint counts only if it is the lab."""
+        key, endpoint_url = (service, region, changes), self._endpoint_url if self._local else None
+        with self._making:
+            if key not in self._clients and changes:
+                self._clients[key] = ThrottlingRetry(self._connect(service, region, endpoint_url, 1, _CHANGE_SECONDS))
+            elif key not in self._clients:
+                self._clients[key] = self._connect(service, region, endpoint_url, self._tries)
+            return self._clients[key]
 
     def quick_client(self, service: str) -> BaseClient:
         """A client that gives up early, for a service without which a command can go on."""
@@ -256,7 +311,7 @@ def _shorten_log() -> None:
 
 
 class StsIdentity:
-    """Implements Identity with STS."""
+    """Finds out which AWS caller the credentials belong to."""
 
     def __init__(
         self, client: Callable[[], STSClient], account_id: str | None, in_time: Callable[[Callable[[], Any]], Any]

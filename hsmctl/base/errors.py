@@ -15,8 +15,10 @@ An error is printed as `what: why`, in lower case and without a full stop, follo
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from enum import IntEnum
+from pathlib import Path
 from typing import Any
 
 
@@ -106,3 +108,19 @@ def described(description: Mapping[str, Any]) -> HsmctlError:
     kinds: tuple[type[HsmctlError], ...] = (UsageError, Unreachable, Denied, Conflict, Partial, DeviceError)
     kind = next((kind for kind in kinds if kind.exit_code == description.get("exit_code")), HsmctlError)
     return kind(description["what"], description.get("why", ""), description.get("hint", ""))
+
+
+@contextmanager
+def explained(path: Path, cannot: str) -> Iterator[None]:
+    """Translate the errors of reading or writing a file; `cannot` is "read" or "written".
+
+    Raises:
+        Denied: the user may not do that.
+        Unreachable: it failed for another reason, such as a full disk.
+    """
+    try:
+        yield
+    except PermissionError as error:
+        raise Denied(f"{path} cannot be {cannot}", str(error.strerror), "hsmctl doctor") from error
+    except OSError as error:
+        raise Unreachable(f"{path} cannot be {cannot}", error.strerror or str(error), "hsmctl doctor") from error

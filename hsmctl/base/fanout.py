@@ -7,9 +7,9 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.ports import Clock
 
 WORKERS = 32
 """Threads of one fan-out: enough for every HSM of the largest cluster."""

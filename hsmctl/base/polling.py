@@ -6,8 +6,8 @@ from collections.abc import Callable, Generator
 from datetime import timedelta
 from typing import TypeVar
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.ports import Clock
 
 T = TypeVar("T")
 

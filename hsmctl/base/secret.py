@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import assert_never, final
+from typing import Self, assert_never, final
 from weakref import WeakValueDictionary
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
@@ -65,13 +65,44 @@ class Secret:
         raise TypeError("secrets cannot be pickled")
 
 
+class PromptKind(StrEnum):
+    """What a prompt asks for."""
+
+    PASSWORD = "password"  # noqa: S105 - a kind, not a password
+    CURRENT_PASSWORD = "current password"  # noqa: S105
+    NEW_PASSWORD = "new password"  # noqa: S105
+    PASSPHRASE = "passphrase"  # noqa: S105
+    """That of a key file."""
+
+
+class Prompt(str):
+    """The text of a question for a secret, which knows what it asks for."""
+
+    __slots__ = ("again", "kind", "owner")
+    kind: PromptKind
+    owner: str
+    """The user or the file."""
+    again: bool
+    """Whether it asks for the same a second time, against typing errors."""
+
+    def __new__(cls, kind: PromptKind, owner: str, *, again: bool = False) -> Self:
+        """For example "new password of ann, again"."""
+        prompt = super().__new__(cls, f"{kind} of {owner}{', again' if again else ''}")
+        prompt.kind, prompt.owner, prompt.again = kind, owner, again
+        return prompt
+
+    def repeated(self) -> Prompt:
+        """The question that asks for the same again."""
+        return Prompt(self.kind, self.owner, again=True)
+
+
 class SecretCache:
     """Keeps entered secrets by source, so that the user is not asked twice; `forget` drops them."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[Source, str], Secret] = {}
 
-    def of(self, source: Source, prompt: str, ask: Callable[[str], Secret]) -> Secret:
+    def of(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
         """The secret from its source; the prompt names the user, so that two users never share a secret.
 
         Raises:

@@ -12,20 +12,22 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import Cluster, next_command
+from hsmctl.aws.account import Account
+from hsmctl.aws.cluster import next_command
+from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
-from hsmctl.base.ports import Clock
-from hsmctl.change.ports import Journal
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
-from hsmctl.change.rules.operation import Found, Operation, OperationFailed, StepRecord, StepState, operations
-from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState, operations
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
+from hsmctl.change.storage import Journal
 from hsmctl.change.surroundings import Surroundings
 
-Run = Callable[[Step, Found], Generator[str, None, Found]]
+Run = Callable[[Step, StepResults], Generator[str, None, StepResults]]
 """Runs one step: yields progress texts and returns results for later steps."""
 
-Reader = Callable[[Precondition, Found], Precondition]
+Reader = Callable[[Precondition, StepResults], Precondition]
 """Checks a precondition again and returns it with the new result."""
 
 _PAUSE_SECONDS = 5.0
@@ -40,15 +42,15 @@ class Runner:
     """How one action is run."""
 
     run: Run
-    look: Callable[[Step, Found], Found | None] | None = None
+    look: Callable[[Step, StepResults], StepResults | None] | None = None
     """Finds out whether a step happened: returns its results, or None if not; also gets the result of `before`."""
-    before: Callable[[Step, Found], Found] | None = None
+    before: Callable[[Step, StepResults], StepResults] | None = None
     """Returns what to store when the step starts, so that `look` can decide later."""
     late: float = 0.0
     """Seconds after its request in which the step can still take effect although no answer arrived."""
     fresh_checks: bool = False
     """Whether the step stops once its checks are old. It must yield a text right before its change, and none after."""
-    uses: Callable[[Step, Found], Uses] = lambda _, __: Uses()
+    uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
     """Names the files, client hosts, tokens and settings that the step still needs."""
     upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
     """Completes a step that an earlier version stored, from the rest of its plan."""
@@ -58,12 +60,12 @@ class Runner:
 class Playbook:
     """How the plans of one command noun are run."""
 
-    runners: Mapping[Action, Runner]
+    runners: Mapping[str, Runner]
     readers: Mapping[str, Reader] = field(default_factory=dict)
     looking: Callable[[], AbstractContextManager[Mapping[str, Reader]]] | None = None
     """Readers that share connections while all preconditions are checked; the default are `readers`."""
     surroundings: Surroundings = field(default_factory=Surroundings)
-    """What names mean in this process; `Hsmctl.playbook` sets it."""
+    """What names mean in this process; `app/plans.py` sets it."""
 
     def uses(self, operation: Operation) -> list[Uses]:
         """What the unfinished steps use."""
@@ -103,8 +105,7 @@ class OperationRun:
     playbook: Playbook
     clock: Clock
     journal: Journal
-    cluster: Callable[[str], Cluster]
-    """Reads the current state of a cluster."""
+    account: Account
     confirm_lock: Callable[[], None]
     """Raises an error unless this process still holds the lock on the target."""
 
@@ -119,7 +120,7 @@ class OperationRun:
         self._record("operation-finished", found=found)
         yield OperationFinished(operation.operation_id, found)
 
-    def _step(self, record: StepRecord, found: Found) -> Generator[Event, None, Found]:
+    def _step(self, record: StepRecord, found: StepResults) -> Generator[Event, None, StepResults]:
         """Run one step, unless it has already happened."""
         runner = _runner(self.playbook, record.step)
         news = yield from self._looked(record, runner, found)
@@ -146,8 +147,8 @@ class OperationRun:
             raise
 
     def _tried(
-        self, record: StepRecord, runner: Runner, found: Found, checked_at: datetime
-    ) -> Generator[Event, None, Found]:
+        self, record: StepRecord, runner: Runner, found: StepResults, checked_at: datetime
+    ) -> Generator[Event, None, StepResults]:
         expires = checked_at + _CHECKS_VALID if runner.fresh_checks else None
         try:
             return (yield from self._follow(record.number, record.step, runner.run(record.step, found), expires))
@@ -158,19 +159,21 @@ class OperationRun:
                 self._record("operation-abandoned", reason=str(error))
                 raise
             self._close_if_unchanged()
-            if isinstance(error, Conflict) and error.what.startswith("cloudhsm:"):
+            if isinstance(error, CloudHsmRefusal):
                 raise self._in_context(error, found.get("cluster_id", "")) from error
             raise
 
     def _in_context(self, error: Conflict, cluster_id: str) -> Conflict:
         """AWS's refusal, with the cluster's state and the next command for that state."""
         try:
-            cluster = self.cluster(cluster_id)
+            cluster = self.account.cluster(cluster_id)
         except HsmctlError:
             return error
         return Conflict(f"{error.what}, {cluster_id} is {cluster.state}", error.why, next_command(cluster))
 
-    def _looked(self, record: StepRecord, runner: Runner, found: Found) -> Generator[Event, None, Found | None]:
+    def _looked(
+        self, record: StepRecord, runner: Runner, found: StepResults
+    ) -> Generator[Event, None, StepResults | None]:
         """The results of a step that has already happened; None if it must run.
 
         Raises:
@@ -196,7 +199,7 @@ class OperationRun:
             f"check it yourself, then hsmctl operation abandon {self.operation.operation_id} --reason TEXT",
         )
 
-    def _ready(self, record: StepRecord, runner: Runner, found: Found) -> Found:
+    def _ready(self, record: StepRecord, runner: Runner, found: StepResults) -> StepResults:
         """Check all preconditions again, refuse the step if one is not met, and return what to store at its start."""
         step = record.step
         asked = () if step.effect is Effect.WAIT else self.operation.plan.preconditions
@@ -219,8 +222,8 @@ class OperationRun:
             self._record("operation-refused")
 
     def _follow(
-        self, number: int, step: Step, run: Generator[str, None, Found], expires: datetime | None
-    ) -> Generator[Event, None, Found]:
+        self, number: int, step: Step, run: Generator[str, None, StepResults], expires: datetime | None
+    ) -> Generator[Event, None, StepResults]:
         """Turn the progress texts of a running step into events; it does not continue after `expires`."""
         began = self.clock.now()
         while True:
@@ -237,7 +240,7 @@ class OperationRun:
         """Refuse a step that the cluster's current state does not allow."""
         if not step.states or cluster_id is None:
             return
-        state = self.cluster(cluster_id).state
+        state = self.account.cluster(cluster_id).state
         if state not in step.states:
             legal = ", ".join(sorted(step.states))
             raise Conflict(

@@ -5,24 +5,26 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import Caller, CallerIdentity
+from hsmctl.aws.account import Account
+from hsmctl.aws.session import Caller
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import numbered
 from hsmctl.change.operation_run import OperationRun
 from hsmctl.change.operation_run import Playbook as Playbook
 from hsmctl.change.operation_run import Reader as Reader
 from hsmctl.change.operation_run import Runner as Runner
-from hsmctl.change.ports import Journal, Locks
 from hsmctl.change.rules.event import Event
-from hsmctl.change.rules.operation import (
-    Operation,
-    OperationState,
-    new_operation,
-    operations,
-)
+from hsmctl.change.rules.operation import Operation, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
+from hsmctl.change.storage import Journal, Locks
+
+
+def _new_id() -> str:
+    """A fresh operation id, sortable by time."""
+    from ulid import ULID
+
+    return str(ULID())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,15 +34,10 @@ class Operations:
     clock: Clock
     journal: Journal
     locks: Locks
-    identity: CallerIdentity
-    cluster: Callable[[str], Cluster]
-    """Reads the current state of a cluster."""
-    new_id: Callable[[], str]
-    """Makes operation ids (ULIDs)."""
+    account: Account
+    new_id: Callable[[], str] = _new_id
     guard: Callable[[], str | None]
     """Raises Denied if the context refuses changes; returns the --break-glass reason, for the journal."""
-    region: Callable[[], str] = str
-    """Names the region in which steps run; empty if there is none."""
 
     def apply(self, plan: Plan, playbook: Playbook) -> Iterator[Event]:
         """Start the plan as an operation and run it; yields events.
@@ -51,6 +48,7 @@ class Operations:
             Denied: the context refuses changes, or the caller's account is not the plan's.
         """
         break_glass = self.guard()
+        self.account.forget_answers()
         self._check_fresh(plan)
         check_preconditions(plan)
         caller = self._checked_caller(plan)
@@ -71,6 +69,7 @@ class Operations:
             UsageError: an unfinished step cannot be undone and was not confirmed again.
         """
         break_glass = self.guard()
+        self.account.forget_answers()
         operation = self.find(operation_id)
         caller = self._checked_caller(operation.plan)
         self._check_region(operation.plan)
@@ -135,7 +134,7 @@ class Operations:
             if each.state is OperationState.OPEN and (each.target, each.plan.account) == (plan.target, plan.account)
         )
 
-    def hindered(self, plan: Plan) -> Plan:
+    def with_preconditions(self, plan: Plan) -> Plan:
         """The plan with an unmet precondition for each open operation on its target, and a warning of lost records."""
         preconditions = (*map(self._ended, self.open_on(plan)), *plan.preconditions)
         return replace(plan, preconditions=preconditions, warnings=(*plan.warnings, *self.lost()))
@@ -181,7 +180,7 @@ class Operations:
             problem=f"another operation is open on {operation.target}",
             holds=False,
             why=f"{name}: {operation.plan.title}" + (f" (running {where})" if where else ""),
-            way_out="wait until it has finished" if where else f"hsmctl operation resume {name}, or abandon it",
+            fix="wait until it has finished" if where else f"hsmctl operation resume {name}, or abandon it",
         )
 
     def _running(self, operation: Operation, playbook: Playbook) -> OperationRun:
@@ -190,7 +189,7 @@ class Operations:
             playbook=playbook,
             clock=self.clock,
             journal=self.journal,
-            cluster=self.cluster,
+            account=self.account,
             confirm_lock=lambda: self.locks.confirm(operation.plan.target),
         )
 
@@ -201,14 +200,14 @@ class Operations:
 
     def _check_region(self, plan: Plan) -> None:
         """Refuse to resume in another region, where everything that the plan names would seem to be gone."""
-        if plan.account and plan.region and (here := self.region()) not in ("", plan.region):
+        if plan.account and plan.region and (here := self.account.region) not in ("", plan.region):
             raise Conflict(plan.title, f"it was started in {plan.region}, not in {here}", f"--region {plan.region}")
 
     def _checked_caller(self, plan: Plan) -> Caller:
         """The AWS caller, who must belong to the plan's account; empty if the plan has no account."""
         if not plan.account:
             return Caller(account="", arn="")
-        caller = self.identity.caller()
+        caller = self.account.caller()
         if caller.account != plan.account:
             raise Denied(
                 plan.title,

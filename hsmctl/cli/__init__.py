@@ -1,1 +1,1 @@
-"""The command line: one module for each noun; a command asks the façade and passes the answer to `output`."""
+"""The command line: one module for each noun; a command asks the connection and passes the answer to `output`."""

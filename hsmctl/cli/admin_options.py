@@ -12,10 +12,11 @@ import click
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.output_files import check_outputs
 from hsmctl.change.rules.uses import absolute
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import passphrase_file_option
+from hsmctl.host.approval import AdminAccess
 from hsmctl.host.bundle_file import BUNDLE
-from hsmctl.host.change_preconditions import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
 
 
@@ -31,9 +32,9 @@ class AdminOptions:
 
     def found(self, session: Session) -> tuple[Cluster, AdminAccess]:
         """The cluster, and how to reach it: through the named client host, or the first that answers."""
-        facade = session.hsmctl
-        cluster = facade.cluster.only(self.cluster)
-        host = self.client or facade.console.speaker(cluster.cluster_id)
+        connection = session.connection
+        cluster = connection.account.only(self.cluster)
+        host = self.client or connection.console.speaker(cluster.cluster_id)
         return cluster, AdminAccess(
             cluster_id=cluster.cluster_id, host=host, admin=self.admin, admin_key=self.admin_key, bundle=self.bundle
         )
@@ -75,8 +76,15 @@ def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[
 
 
 _PLACE = (
-    click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several."),
-    click.option("--client", metavar="NAME", help="Client host to use. Default: the first that answers."),
+    click.option(
+        "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+    ),
+    click.option(
+        "--client",
+        type=Completed("client"),
+        metavar="NAME",
+        help="Client host to use. Default: the first that answers.",
+    ),
 )
 _ADMIN = (click.option("--admin", metavar="NAME", default="admin", show_default=True, help="Admin to log in as."),)
 _FACTOR = (

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import TypeVar, assert_never
@@ -20,10 +20,12 @@ import click
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change_view import CHANGE, PLAN, change_document, plan_document, plan_lines
 from hsmctl.cli.session import Session
+from hsmctl.cli.verb import LONG
 
 T = TypeVar("T")
 
@@ -56,6 +58,7 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
         click.option("--dry-run", is_flag=True, help="Show the plan without changing anything."),
     ):
         option(call)
+    vars(call)["usual_limit"] = LONG
     return call
 
 
@@ -75,11 +78,11 @@ def run_change(
         UsageError: it was not confirmed.
     """
     begin(session, options)
-    facade, plan = session.hsmctl, make()
+    connection, plan = session.connection, make()
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
-    plan = facade.operations.hindered(facade.warned(plan))
+    plan = connection.operations.with_preconditions(session.with_warnings(connection, plan))
     if options.dry_run:
         return session.show(
             PLAN, plan_document(plan), region=plan.region, code=ExitCode.CONFLICT if plan.unmet else ExitCode.OK
@@ -91,7 +94,7 @@ def run_change(
     check_preconditions(plan)
     if plan.destructive:
         confirm(clipped(plan.title), plan.confirmation, options.confirm)
-    events = facade.operations.apply(plan, facade.playbook(plan.noun))
+    events = connection.operations.apply(plan, session.playbook(connection, plan.noun))
     if finish is not None:
         return finish(plan, events)
     finished = run_with_progress(session, events)
@@ -100,10 +103,10 @@ def run_change(
 
 def begin(session: Session, options: ChangeOptions) -> None:
     """Refuse a change that the context or the account does not allow, before anything is read."""
-    facade = session.hsmctl
-    facade.break_glass = options.break_glass
+    connection = session.connection
+    connection.break_glass = options.break_glass
     if not options.dry_run:
-        facade.check_may_write()
+        connection.check_may_write()
     session.check_account()
 
 
@@ -192,9 +195,45 @@ class _Narrator:
 
     def say_how_to_follow(self, why: str) -> None:
         """If the operation is still open, say how to resume it."""
-        operations = self.session.hsmctl.operations
+        operations = self.session.connection.operations
         if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
             self._say(f"{why}: hsmctl operation resume {self.operation_id} continues it")
 
     def _say(self, line: str) -> None:
         self.session.out.say(clipped(line))
+
+
+OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {
+    "--allow-outage": (SafetyCheck.SIZE,),
+    "--allow-single-az": (SafetyCheck.ZONES,),
+    "--allow-unequal": (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS),
+    "--allow-degraded": (SafetyCheck.HEALTHY,),
+    "--allow-old-backup": (SafetyCheck.BACKUP,),
+    "--allow-no-backup": (SafetyCheck.RESTORABLE,),
+}
+"""The safety checks that each option overrides; each check has the same option as its `waiver`."""
+_SAYS: Mapping[str, str] = {
+    "--allow-outage": "Allow fewer than two HSMs.",
+    "--allow-single-az": "Allow all HSMs in one Availability Zone.",
+    "--allow-unequal": "Allow although the HSMs hold different or unknown numbers of keys.",
+    "--allow-degraded": "Allow although an HSM is degraded or unhealthy.",
+    "--allow-old-backup": "Allow without a recent READY backup.",
+    "--allow-no-backup": "Allow although no READY backup remains.",
+}
+
+
+def override_options(*options: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    """Add these options to a command, which gets the overridden checks and their reasons as `waivers`."""
+
+    def declare(function: Callable[..., int]) -> Callable[..., int]:
+        @functools.wraps(function)
+        def call(*values: object, **named: object) -> int:
+            typed = {option: str(named.pop(option[2:].replace("-", "_")) or "") for option in options}
+            waivers = {key: reason for option, reason in typed.items() if reason for key in OPTIONS[option]}
+            return function(*values, waivers=waivers, **named)
+
+        for option in reversed(options):
+            click.option(option, metavar="REASON", help=_SAYS[option])(call)
+        return call
+
+    return declare

@@ -122,7 +122,7 @@ def _precondition(each: Precondition) -> PreconditionRow:
         waived=each.waived or None,
         grade=each.grade,
         why=each.why or None,
-        way_out=each.way_out or None,
+        way_out=each.fix or None,
     )
 
 

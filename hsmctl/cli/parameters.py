@@ -1,53 +1,32 @@
-"""What the options and arguments of every command get: better names, --cluster, and completion by the shell.
+"""Options and arguments that many commands have: the time limit, the cluster, and names that the shell completes.
 
-A command declares one name of an option and one way to give the cluster; `Verb` accepts the others too.
+An option lists its old names after its first long one. A command declares one way to give the cluster; `Verb` accepts
+the other too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
+
+from hsmctl.cli.session import Session
+from hsmctl.cli.time_options import Seconds
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
     from hsmctl.base.output_files import FileKind
 
-_BETTER: Mapping[str, str] = {"--deadline": "--timeout", "--azs": "--zones", "--per-az": "--per-zone"}
-"""Old names of options, and the names that help texts show; both work."""
+F = TypeVar("F", bound=Callable[..., object])
+
 
 _CLUSTER = "--cluster"
 _AS_OPTION: Mapping[str, str] = {"cluster": _CLUSTER, "clusters": _CLUSTER, "out": "--out"}
 """Arguments that can be given as an option too."""
-
-_COMPLETED: Mapping[str, str] = {
-    "--context": "context",
-    "--contexts": "contexts",
-    "cluster": "cluster",
-    "clusters": "cluster",
-    "scope": "cluster",
-    "--cluster": "cluster",
-    "hsm": "hsm",
-    "hsms": "hsm",
-    "--hsm": "hsm",
-    "--on": "replica",
-    "--replica": "replica",
-    "first": "replica",
-    "second": "replica",
-    "key": "key",
-    "keys": "key",
-    "--by": "key",
-    "host": "client",
-    "hosts": "client",
-    "--client": "client",
-    "operation": "operation",
-    "scenario": "scenario",
-}
-"""What the shell offers for an argument or an option of this name; `completion_names` finds the names."""
 
 
 class Completed(click.types.StringParamType):
@@ -63,9 +42,7 @@ class Completed(click.types.StringParamType):
         incomplete: str,
     ) -> list[CompletionItem]:
         """The names that begin with what was typed."""
-        from hsmctl.cli.completion_names import offered
-
-        return offered(ctx, self._kind, incomplete)
+        return ctx.ensure_object(Session).complete(ctx, self._kind, incomplete)
 
 
 class OutputPath(click.Path):
@@ -76,19 +53,28 @@ class OutputPath(click.Path):
         self.kind = kind
 
 
-def add_completion(parameters: Iterable[click.Parameter]) -> None:
-    """Let the shell complete the options and arguments whose names say what they take."""
-    for parameter in parameters:
-        kind = next((_COMPLETED[name] for name in parameter.opts if name in _COMPLETED), None)
-        if kind is not None and parameter.type is click.STRING:
-            parameter.type = Completed(kind)
+CLUSTER_NAME = Completed("cluster")
+"""A cluster by its id or its name; the command gets the id."""
 
 
-def add_better_names(parameters: Iterable[click.Parameter]) -> None:
-    """Let options with an old name be typed by the better one too."""
-    for parameter in parameters:
-        better = [_BETTER[name] for name in parameter.opts if name in _BETTER]
-        parameter.opts = [*better, *parameter.opts]
+class TimeLimit(click.Option):
+    """The option --timeout of a command that watches the time itself; it gets the seconds as `deadline`."""
+
+
+def timeout_option(
+    default: str | None, says: str = "Time limit.", *, show_default: bool | str = True
+) -> Callable[[F], F]:
+    """Add the option --timeout, whose old name is --deadline."""
+    return click.option(
+        "--timeout",
+        "--deadline",
+        "deadline",
+        cls=TimeLimit,
+        type=Seconds(),
+        default=default,
+        show_default=show_default,
+        help=says,
+    )
 
 
 def current_names(option: click.Parameter) -> Sequence[str]:
@@ -119,7 +105,7 @@ def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
             names, says = [_AS_OPTION[each.name], each.name], f"Same as {metavar}."
             return click.Option(names, metavar=metavar, multiple=each.nargs != 1, type=each.type, help=says)
         if _CLUSTER in each.opts and all(other.required and other.nargs == 1 for other in arguments):
-            return click.Argument([str(each.name)], required=False, type=Completed("cluster"))
+            return click.Argument([str(each.name)], required=False, type=CLUSTER_NAME)
     return None
 
 

@@ -1,4 +1,4 @@
-"""One run of the command line: its shared options, its façade and its output."""
+"""One run of the command line: its shared options, its connection and its output."""
 
 from __future__ import annotations
 
@@ -8,13 +8,18 @@ from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
-from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import ContextKind, Flags, Settings
+from hsmctl.change.operations import Playbook
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.app import Hsmctl
+    import click
+    from click.shell_completion import CompletionItem
+
+    from hsmctl.aws.account import Account
     from hsmctl.change.rules.plan import Plan
     from hsmctl.cli.view import View
     from hsmctl.token.rules.replica import Replica
@@ -22,23 +27,27 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _NAMING = 30.0
 """Default time limit, in seconds, for finding a cluster by its name."""
-_KEY_FILE_PROMPT = "passphrase of "
-"""How prompts for the passphrase of a key file begin."""
 _IN_CONTEXT = 'set its source in the context: password = { file = "…" }'
 ALL = "all"
 """Means every region."""
-Connect = Callable[[Settings, Callable[[str], Secret]], "Hsmctl"]
+Connect = Callable[[Settings, Callable[[Prompt], Secret]], "Connection"]
 
 
 @dataclass(kw_only=True)
 class Session:
-    """The first argument of every command; the façade is created when it is first used."""
+    """The first argument of every command; the connection is created when it is first used."""
 
     out: Output
     environ: Mapping[str, str]
+    playbook: Callable[[Connection, str], Playbook]
+    """Finds what runs the plans of a noun; only the command tree knows every area."""
+    with_warnings: Callable[[Connection, Plan], Plan]
+    """Adds what other areas have to say about a plan."""
+    complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
+    """Finds the names of a kind that begin with a text, for the shell."""
     connect: Connect | None = None
-    """Creates the façade; None creates the real one."""
-    lived: Callable[[], float] = lambda: 0.0
+    """Creates the connection; None creates the real one."""
+    age: Callable[[], float] = lambda: 0.0
     """Seconds since the process started; a time limit counts from there."""
     typed: dict[str, object] = field(default_factory=dict)
     """The shared options that were typed, by name; one after the verb overrides one before the noun."""
@@ -48,13 +57,15 @@ class Session:
     """Receives a plan instead of it being confirmed and run here."""
     time_limit: float | None = None
     """The command's --timeout in seconds, if it has one."""
+    reads_once: bool = False
+    """Whether the command ends after one answer, so that it need not ask AWS the same twice."""
     passphrase_option: str = ""
     """The option of the running command for a file with the passphrase of a key; empty if it has none."""
     _account: str | None = None
 
     @cached_property
-    def hsmctl(self) -> Hsmctl:
-        """The façade for the chosen context.
+    def connection(self) -> Connection:
+        """The connection for the chosen context.
 
         Raises:
             UsageError: the configuration or the options are invalid.
@@ -64,8 +75,8 @@ class Session:
 
         return self.connected(load(self.flags, self.environ))
 
-    def elsewhere(self, context: str) -> Hsmctl:
-        """The façade for another context, for commands that read several contexts.
+    def elsewhere(self, context: str) -> Connection:
+        """The connection for another context, for commands that read several contexts.
 
         Raises:
             UsageError: there is no such context.
@@ -76,30 +87,30 @@ class Session:
 
         return self.connected(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
 
-    def in_region(self, facade: Hsmctl, region: str) -> Hsmctl:
-        """The façade for the same context in another region."""
+    def in_region(self, connection: Connection, region: str) -> Connection:
+        """The connection for the same context in another region."""
         from dataclasses import replace
 
-        context = replace(facade.context, region=region)
-        return self.connected(replace(facade.settings, context=context))
+        context = replace(connection.context, region=region)
+        return self.connected(replace(connection.settings, context=context))
 
     @cached_property
-    def unbound(self) -> Hsmctl:
-        """The façade without a context, for the clock and for a lab that may not exist."""
+    def without_context(self) -> Connection:
+        """The connection without a context, for the clock and for a lab that may not exist."""
         from hsmctl.base.settings_loader import folders
 
         return self.connected(folders(self.environ))
 
     @property
-    def stored(self) -> Hsmctl:
-        """The façade for holds and earlier checks: the context's, or this machine's if it cannot be loaded."""
+    def stored(self) -> Connection:
+        """The connection for holds and earlier checks: the context's, or this machine's if it cannot be loaded."""
         try:
-            return self.hsmctl
+            return self.connection
         except Conflict:  # there is no lab, so it has no shared state either
-            return self.unbound
+            return self.without_context
         except HsmctlError as error:
             self.out.say(f"a shared state is not used: {error}")
-            return self.unbound
+            return self.without_context
 
     @property
     def flags(self) -> Flags:
@@ -114,11 +125,11 @@ class Session:
 
     @property
     def names_lab(self) -> bool:
-        """Whether this run uses the lab; without a façade, as chosen by options and environment."""
+        """Whether this run uses the lab; without a connection, as chosen by options and environment."""
         from hsmctl.base.settings_loader import LAB, chosen
 
-        if "hsmctl" in vars(self):
-            return self.hsmctl.context.kind is ContextKind.LAB
+        if "connection" in vars(self):
+            return self.connection.context.kind is ContextKind.LAB
         return self.flags.lab or chosen(self.flags, self.environ) == LAB
 
     def begin(self, *, may_check: bool) -> None:
@@ -145,9 +156,18 @@ class Session:
         Raises:
             Denied: the credentials belong to another account.
         """
-        context = self.hsmctl.context
+        context = self.connection.context
         if cluster_id or context.account_id or not context.tokens:
-            self._account = self.hsmctl.aws.identity(context.account_id).caller().account
+            account = self.account()
+            if cluster_id or not context.tokens:
+                account.clusters_ahead([cluster_id] if cluster_id else ())
+            self._account = account.caller().account
+
+    def account(self) -> Account:
+        """The context's account; a command that reads once keeps its answers until it changes something."""
+        if self.reads_once:
+            self.connection.account.keep_answers()
+        return self.connection.account
 
     def show(
         self,
@@ -161,10 +181,10 @@ class Session:
         """Write an answer that comes from the chosen context; returns the exit code for the format."""
         from hsmctl.cli.view import Origin
 
-        context = self.hsmctl.context
+        context = self.connection.context
         account, place = self._account or context.account_id, region or context.region
         origin = Origin(environment=context.kind, account=account, region=place)
-        return self.out.answer(view, document, origin, self.hsmctl.clock.now(), warnings, code)
+        return self.out.answer(view, document, origin, self.connection.clock.now(), warnings, code)
 
     def show_local(
         self,
@@ -179,7 +199,7 @@ class Session:
 
         chosen = ContextKind.LAB if self.names_lab else ContextKind.AWS
         origin = Origin(environment=environment or chosen, account=None, region=None)
-        return self.out.answer(view, document, origin, self.unbound.clock.now(), warnings, code)
+        return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
 
     def cluster_id(self, text: str, seconds: float | None = None) -> str:
         """The id of a cluster given by id or name; only a name needs a request to AWS.
@@ -194,13 +214,13 @@ class Session:
             return text
         from hsmctl.base.fanout import within
 
-        facade, clock = self.hsmctl, self.hsmctl.clock
+        clock = self.connection.clock
         deadline = clock.monotonic() + (seconds or _NAMING)
-        return called(text, within(facade.cluster.list, "AWS", clock=clock, deadline=deadline)).cluster_id
+        return called(text, within(self.account().clusters, "AWS", clock=clock, deadline=deadline)).cluster_id
 
     def place(self, name: str) -> str:
         """The id of the lab cluster with this name; any other name is returned unchanged."""
-        context = self.hsmctl.context
+        context = self.connection.context
         tokens = (entry.name for entry in context.tokens)
         if (
             context.kind is not ContextKind.LAB
@@ -209,7 +229,7 @@ class Session:
             or name in tokens
         ):
             return name
-        found = [cluster.cluster_id for cluster in self.hsmctl.cluster.list() if cluster.name == name]
+        found = [cluster.cluster_id for cluster in self.connection.account.clusters() if cluster.name == name]
         return found[0] if len(found) == 1 else name
 
     def replicas(self, cluster_id: str | None, names: Sequence[str] = ()) -> tuple[Replica, ...]:
@@ -220,39 +240,37 @@ class Session:
         Raises:
             Conflict: there is no replica of this name.
         """
-        facade = self.hsmctl
-        if not names and cluster_id is None and facade.context.kind is ContextKind.AWS:
-            return facade.token_replicas()
+        connection = self.connection
+        if not names and cluster_id is None and connection.context.kind is ContextKind.AWS:
+            return connection.token_replicas()
         if not names:
-            return facade.replicas(facade.cluster.only(cluster_id))
+            return connection.replicas(connection.account.only(cluster_id))
         return self._named(cluster_id, names)
 
     def _named(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
         """The replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
-        facade, others = self.hsmctl, [self.place(name) for name in names if "=" not in name]
-        known = list(facade.token_replicas() if facade.context.tokens else ())
+        connection, others = self.connection, [self.place(name) for name in names if "=" not in name]
+        known = list(connection.token_replicas() if connection.context.tokens else ())
         missing = set(others) - {replica.name for replica in known}
-        if missing and facade.context.kind is ContextKind.LAB:
-            clusters = [facade.cluster.show(cluster_id)] if cluster_id else facade.cluster.list()
-            known += [replica for cluster in clusters for replica in facade.replicas(cluster)]
-        whole = {name for name in others if name in {replica.realm for replica in known}}
+        if missing and connection.context.kind is ContextKind.LAB:
+            clusters = [connection.account.cluster(cluster_id)] if cluster_id else connection.account.clusters()
+            known += [replica for cluster in clusters for replica in connection.replicas(cluster)]
+        whole = {name for name in others if name in {replica.cluster_id for replica in known}}
         wanted = [name for name in others if name not in whole]
-        wanted += [replica.name for replica in known if replica.realm in whole]
+        wanted += [replica.name for replica in known if replica.cluster_id in whole]
         return (*named(known, wanted), *(_at(name) for name in names if "=" in name))
 
     def _text(self, name: str) -> str | None:
         return str(self.typed[name]) if name in self.typed else None
 
-    def connected(self, settings: Settings) -> Hsmctl:
-        """The façade for these settings."""
+    def connected(self, settings: Settings) -> Connection:
+        """The connection for these settings."""
         if self.connect is not None:
             return self.connect(settings, self.ask)
-        from hsmctl.app import Hsmctl
+        left = None if self.time_limit is None else max(0.0, self.time_limit - self.age())
+        return Connection(settings, self.ask, time_limit=left)
 
-        left = None if self.time_limit is None else max(0.0, self.time_limit - self.lived())
-        return Hsmctl(settings, self.ask, time_limit=left)
-
-    def ask(self, prompt: str) -> Secret:
+    def ask(self, prompt: Prompt) -> Secret:
         """Read the passphrase of a key file from the file that was typed for it; ask for any other secret.
 
         Raises:
@@ -260,17 +278,17 @@ class Session:
             Denied: other users can read the passphrase file.
         """
         file = self._text("passphrase_file")
-        if file and prompt.startswith(_KEY_FILE_PROMPT):
+        if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         return ask(prompt, self._without_terminal(prompt))
 
-    def _without_terminal(self, prompt: str) -> str:
+    def _without_terminal(self, prompt: Prompt) -> str:
         """How to give this secret without a terminal."""
-        if prompt.startswith(_KEY_FILE_PROMPT) and self.passphrase_option:
+        if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
-        context = self.hsmctl.context if "hsmctl" in vars(self) else None
+        context = self.connection.context if "connection" in vars(self) else None
         users = {context.user, *(token.user for token in context.tokens)} if context else set()
-        return _IN_CONTEXT if prompt.removeprefix("password of ") in users else AT_TERMINAL
+        return _IN_CONTEXT if prompt.kind is PromptKind.PASSWORD and prompt.owner in users else AT_TERMINAL
 
 
 def split_names(text: str | None) -> list[str]:

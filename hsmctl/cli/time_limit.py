@@ -7,11 +7,9 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Concatenate, ParamSpec, cast
 
-import click
-
 from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds
 
 P = ParamSpec("P")
 
@@ -23,10 +21,10 @@ def time_limited(default: str) -> Callable[[Callable[Concatenate[Session, P], in
         @functools.wraps(function)
         def call(session: Session, /, *values: P.args, **named: P.kwargs) -> int:
             limit = cast("float", named.pop("deadline"))
-            with ended_after(limit - session.lived()):
+            with ended_after(limit - session.age()):
                 return function(session, *values, **named)
 
-        return click.option("--deadline", type=Seconds(), default=default, show_default=True, help="Time limit.")(call)
+        return timeout_option(default)(call)
 
     return add
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
 from inspect import cleandoc
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, cast
 
 import click
 from click.core import ParameterSource
@@ -19,16 +19,16 @@ from hsmctl.base.alarm import stopped_after
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
+    CLUSTER_NAME,
     Completed,
-    add_better_names,
-    add_completion,
+    TimeLimit,
     current_names,
     has_option,
     named_for_help,
     other_way,
 )
-from hsmctl.cli.seconds import Seconds as Seconds
 from hsmctl.cli.session import Session
+from hsmctl.cli.time_options import Seconds
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -44,8 +44,8 @@ _SYNONYMS = {"describe": "show"}
 """Verbs that every noun also understands, unless it has one of this name."""
 _UNUSED_WAY = "hsmctl.unused_way"
 """The key in the context of click for the parameter that a command line does not use."""
-_REPEATING = frozenset({"watch", "serve"})
-"""Verbs whose time limit does not count for the whole command."""
+LONG = "48h"
+"""The time limit of commands that wait for AWS's changes."""
 
 
 class Verb(click.Command):
@@ -156,11 +156,18 @@ class Shared(click.Option):
 
 
 def verb(
-    name: str, *examples: str, checks: bool = False, formats: Sequence[Format] = ()
+    name: str,
+    *examples: str,
+    checks: bool = False,
+    formats: Sequence[Format] = (),
+    limit: str = "5m",
+    repeats: bool = False,
 ) -> Callable[[Command[P]], Verb]:
     """Make a function a command of this name.
 
     `checks` says that it gives a verdict, which `-o nagios` needs; `formats` are those it has beside the usual ones.
+    `limit` is the time after which it is ended, unless it has `timeout_option` or `@changes`; empty for none. A command
+    that `repeats` asks AWS again and again, and its own time limit counts for each round.
     An option of the command replaces a shared option of the same name.
     """
 
@@ -169,24 +176,23 @@ def verb(
         def call(*values: P.args, **named: P.kwargs) -> int:
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
-            if name not in _REPEATING and isinstance(limit := named.get("deadline"), float):
-                session.time_limit = limit
+            session.reads_once = session.hand_over is None and not repeats
+            if not repeats and any(isinstance(each, TimeLimit) for each in command.params):
+                session.time_limit = cast("float | None", named["deadline"])
             names = (name for each in click.get_current_context().command.params for name in each.opts)
             session.passphrase_option = next((name for name in names if name.endswith("passphrase-file")), "")
             with _whole_limit(session, usual_limit), checked_files(click.get_current_context(), session):
-                _name_cluster(session, named)
+                _name_clusters(session, command.params, named)
                 return function(session, *values, **named)
 
         command = click.command(name, cls=Verb, help=cleandoc(function.__doc__ or ""))(call)
-        add_better_names(command.params)
-        add_completion(command.params)
         command.other_way = other_way(command.params)
         if formats:
             command.params.append(_output((*USUAL, *formats), checks=checks))
         own = {word for parameter in command.params for word in parameter.opts}
         shared = SHARED if checks else _SHARED_WITHOUT_VERDICT
         command.params.extend(option for option in shared if own.isdisjoint(option.opts))
-        if usual_limit := _usual_limit(name, own):
+        if usual_limit := "" if "--timeout" in own else getattr(function, "usual_limit", limit):
             command.params.append(_shared("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}."))
         command.examples = examples
         return command
@@ -194,24 +200,17 @@ def verb(
     return declare
 
 
-def _usual_limit(name: str, options: set[str]) -> str:
-    """The time limit of a command that does not declare one; empty if it does, or if it runs until it is ended."""
-    if "--timeout" in options or name in (*_REPEATING, "ui", "help"):
-        return ""
-    return "48h" if "--dry-run" in options or name in ("up", "play") else "5m"
-
-
 def _whole_limit(session: Session, usual: str) -> AbstractContextManager[None]:
     if not usual:
         return nullcontext()
-    return stopped_after(Seconds().convert(session.typed.get("timeout", usual), None, None) - session.lived())
+    return stopped_after(Seconds().convert(session.typed.get("timeout", usual), None, None) - session.age())
 
 
-def _name_cluster(session: Session, named: dict[str, Any]) -> None:
+def _name_clusters(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
     """Replace the name of a cluster by its id; a snapshot contains only ids."""
-    text = named.get("cluster")
-    if isinstance(text, str) and not named.get("from_snapshot"):
-        named["cluster"] = session.cluster_id(text, named.get("deadline"))
+    for name in (each.name for each in parameters if each.type is CLUSTER_NAME):
+        if name and named[name] is not None and not named.get("from_snapshot"):
+            named[name] = session.cluster_id(named[name], named.get("deadline"))
 
 
 def typed(name: str) -> bool:

@@ -10,7 +10,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import IntEnum
+from types import GenericAlias
 from typing import Any, Generic, TypeVar
+
+from hsmctl.cli.table import Column, table
 
 T = TypeVar("T")
 
@@ -90,3 +93,24 @@ class Origin:
     """aws or lab."""
     account: str | None
     region: str | None
+
+
+def list_view(
+    schema: str,
+    row: type[T],
+    columns: Sequence[Column[T]],
+    name: Callable[[T], str],
+    *,
+    nothing: str = "",
+    check: Callable[[tuple[T, ...]], Check] | None = None,
+) -> View[tuple[T, ...]]:
+    """The view of a list of rows: a table, one row a line for `-o jsonl`, and each row's `name` for `-o name`."""
+    return View(
+        schema=schema,
+        document=GenericAlias(tuple, (row, ...)),
+        lines=lambda rows, page: table(columns, rows, wide=page.wide, width=page.width),
+        names=lambda rows: [name(each) for each in rows],
+        items=lambda rows: rows,
+        nothing=nothing,
+        check=check,
+    )

@@ -7,17 +7,15 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.aws.ports import ControlPlane
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.ports import Clock
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.plan_builder import PlanBuilder
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
-from hsmctl.cluster.ports import Backups
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.rules.backup import (
     CAN_BE_DELETED,
+    BackupAction,
     BackupAge,
     can_be_deleted,
     check_accounts,
@@ -26,6 +24,7 @@ from hsmctl.cluster.rules.backup import (
     shared_with,
     sharing_policy,
 )
+from hsmctl.connection import Service
 
 _LIMIT = timedelta(hours=4)
 
@@ -39,22 +38,12 @@ class BackupDetails:
     spare: Precondition
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupService:
+class Backups(Service):
     """The backups of one region."""
-
-    clock: Clock
-    plane: ControlPlane
-    drafts: PlanBuilder
-    backups: Backups
-    every: float
-    """Seconds between two checks while waiting."""
-    late: float
-    """Seconds after its start in which a request without an answer can still take effect."""
 
     def list(self, cluster_id: str | None = None, *, shared: bool = False) -> tuple[Backup, ...]:
         """The backups of a cluster, of the region, or shared by other accounts; newest first."""
-        found = self.backups.shared() if shared else self.plane.backups(cluster_id)
+        found = self.use(AwsBackups).shared() if shared else self.plane.backups(cluster_id)
         return tuple(sorted(found, key=lambda backup: str(backup.created), reverse=True))
 
     def show(self, backup_id: str) -> Backup:
@@ -71,7 +60,7 @@ class BackupService:
     def inspect(self, backup_id: str) -> BackupDetails:
         """The backup with its sharing and whether it can be deleted."""
         backup = self.show(backup_id)
-        accounts = shared_with(self.backups.policy(backup.arn)) if backup.arn else ()
+        accounts = shared_with(self.use(AwsBackups).policy(backup.arn)) if backup.arn else ()
         return BackupDetails(backup=backup, shared_with=accounts, spare=self._spare(backup))
 
     def check(self, clusters: Sequence[Cluster], most: timedelta) -> tuple[BackupAge, ...]:
@@ -90,13 +79,13 @@ class BackupService:
         inputs = {"backup": backup.backup_id, "region": region}
         steps = (
             Step(
-                action=Action.COPY_BACKUP,
+                action=BackupAction.COPY_BACKUP,
                 says=f"copy {backup.backup_id} to {region}",
                 inputs=inputs,
                 permissions=("cloudhsm:CopyBackupToRegion", "cloudhsm:TagResource", "cloudhsm:UntagResource"),
             ),
             Step(
-                action=Action.WAIT_COPY,
+                action=BackupAction.WAIT_COPY,
                 says=f"wait until the copy is READY in {region}",
                 effect=Effect.WAIT,
                 inputs=inputs,
@@ -108,7 +97,9 @@ class BackupService:
 
     def plan_delete(self, backup: Backup) -> Plan:
         """Delete the backup; it can be restored for 7 days."""
-        step = _one(Action.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY)
+        step = _one(
+            BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
+        )
         step = replace(step, preconditions=(self._spare(backup),))
         return self._plan(
             f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=("it can be restored for 7 days",)
@@ -121,9 +112,9 @@ class BackupService:
             problem=f"{backup.backup_id} is not pending deletion",
             holds=backup.state is BackupState.PENDING_DELETION,
             why=f"it is {backup.state}",
-            way_out="hsmctl backup list",
+            fix="hsmctl backup list",
         )
-        step = _one(Action.RESTORE_BACKUP, f"restore {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
+        step = _one(BackupAction.RESTORE_BACKUP, f"restore {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
         warnings = (
             "if the retention policy deleted it, it will be deleted again: run hsmctl backup retain afterwards",
         )
@@ -134,7 +125,7 @@ class BackupService:
         what = "retain" if for_ever else "release"
         words = "forever" if for_ever else "to its retention policy"
         says = f"{what} {backup.backup_id} {words}"
-        step = _one(Action.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
+        step = _one(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
         step = replace(step, inputs={**step.inputs, "for_ever": str(for_ever).lower()})
         return self._plan(f"{what} {backup.backup_id}", backup, (step,))
 
@@ -145,7 +136,7 @@ class BackupService:
             UsageError: an account id is invalid.
         """
         check_accounts(accounts)
-        every = sorted({*shared_with(self.backups.policy(backup.arn)), *accounts})
+        every = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
         warnings = (
             "the other accounts see it in lists only after: aws ram promote-resource-share-created-from-policy",
         )
@@ -157,7 +148,7 @@ class BackupService:
         Raises:
             Conflict: the backup is not shared with one of them.
         """
-        shared = shared_with(self.backups.policy(backup.arn))
+        shared = shared_with(self.use(AwsBackups).policy(backup.arn))
         missing = [account for account in accounts if account not in shared]
         if missing or not shared:
             what = f"{backup.backup_id} is not shared with {', '.join(missing) or 'any account'}"
@@ -168,38 +159,40 @@ class BackupService:
 
     def playbook(self) -> Playbook:
         """How plans about backups are run."""
-        runners = {
-            Action.COPY_BACKUP: Runner(self._copy, self._copied, self._known_copies, late=self.late),
-            Action.WAIT_COPY: Runner(self._wait_copy),
-            Action.DELETE_BACKUP: Runner(self._delete, self._deleted),
-            Action.RESTORE_BACKUP: Runner(self._restore, self._restored),
+        runners: dict[str, Runner] = {
+            BackupAction.COPY_BACKUP: Runner(
+                self._copy, self._copied, self._known_copies, late=self.connection.grace_time
+            ),
+            BackupAction.WAIT_COPY: Runner(self._wait_copy),
+            BackupAction.DELETE_BACKUP: Runner(self._delete, self._deleted),
+            BackupAction.RESTORE_BACKUP: Runner(self._restore, self._restored),
             # It sets a value, so it can be repeated without looking first.
-            Action.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
-            Action.SHARE_BACKUP: Runner(self._share, self._unshared),
+            BackupAction.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
+            BackupAction.SHARE_BACKUP: Runner(self._share, self._unshared),
         }
         return Playbook(runners, {CAN_BE_DELETED: self._read_spare})
 
-    def _known_copies(self, step: Step, _: Found) -> Found:
-        copies = self.backups.copies(step.inputs["backup"], step.inputs["region"])
+    def _known_copies(self, step: Step, _: StepResults) -> StepResults:
+        copies = self.use(AwsBackups).copies(step.inputs["backup"], step.inputs["region"])
         return {"known_copies": " ".join(copy.backup_id for copy in copies)}
 
-    def _copy(self, step: Step, found: Found) -> Wait[Found]:
+    def _copy(self, step: Step, found: StepResults) -> Wait[StepResults]:
         known = self._known_copies(step, found)
         yield "calling CopyBackupToRegion"
-        self.backups.copy(step.inputs["backup"], step.inputs["region"])
+        self.use(AwsBackups).copy(step.inputs["backup"], step.inputs["region"])
         return known
 
-    def _copied(self, step: Step, found: Found) -> Found | None:
+    def _copied(self, step: Step, found: StepResults) -> StepResults | None:
         """Done if there is a copy that did not exist before."""
         new = self._new_copy(step, found)
         return {"known_copies": found.get("known_copies", "")} if new else None
 
-    def _new_copy(self, step: Step, found: Found) -> Backup | None:
+    def _new_copy(self, step: Step, found: StepResults) -> Backup | None:
         known = found.get("known_copies", "").split()
-        copies = self.backups.copies(step.inputs["backup"], step.inputs["region"])
+        copies = self.use(AwsBackups).copies(step.inputs["backup"], step.inputs["region"])
         return next((copy for copy in copies if copy.backup_id not in known), None)
 
-    def _wait_copy(self, step: Step, found: Found) -> Wait[Found]:
+    def _wait_copy(self, step: Step, found: StepResults) -> Wait[StepResults]:
         """Find the new copy, because AWS does not return its id, and wait until it is READY.
 
         Raises:
@@ -217,44 +210,44 @@ class BackupService:
             lambda copy: copy is not None and copy.state is BackupState.READY,
             lambda copy: f"{copy.backup_id} is {copy.state}" if copy else "AWS does not list the copy yet",
             clock=self.clock,
-            every=self.every,
+            every=self.connection.poll_interval,
             limit=_LIMIT,
         )
         return {"copy_id": copy.backup_id} if copy else {}
 
-    def _delete(self, step: Step, _: Found) -> Wait[Found]:
+    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling DeleteBackup"
-        self.backups.delete(step.inputs["backup"])
+        self.use(AwsBackups).delete(step.inputs["backup"])
         return {}
 
-    def _deleted(self, step: Step, _: Found) -> Found | None:
+    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
         gone = (BackupState.PENDING_DELETION, BackupState.DELETED)
         return {} if self.show(step.inputs["backup"]).state in gone else None
 
-    def _restore(self, step: Step, _: Found) -> Wait[Found]:
+    def _restore(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling RestoreBackup"
-        self.backups.restore(step.inputs["backup"])
+        self.use(AwsBackups).restore(step.inputs["backup"])
         return {}
 
-    def _restored(self, step: Step, _: Found) -> Found | None:
+    def _restored(self, step: Step, _: StepResults) -> StepResults | None:
         return {} if self.show(step.inputs["backup"]).state is BackupState.READY else None
 
-    def _retain(self, step: Step, _: Found) -> Wait[Found]:
+    def _retain(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling ModifyBackupAttributes"
-        self.backups.retain(step.inputs["backup"], for_ever=step.inputs["for_ever"] == "true")
+        self.use(AwsBackups).retain(step.inputs["backup"], for_ever=step.inputs["for_ever"] == "true")
         return {}
 
-    def _share(self, step: Step, _: Found) -> Wait[Found]:
+    def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
         arn, accounts = step.inputs["arn"], step.inputs["accounts"].split()
         yield "calling PutResourcePolicy" if accounts else "calling DeleteResourcePolicy"
-        self.backups.share(arn, sharing_policy(arn, accounts) if accounts else None)
+        self.use(AwsBackups).share(arn, sharing_policy(arn, accounts) if accounts else None)
         return {}
 
-    def _unshared(self, step: Step, _: Found) -> Found | None:
+    def _unshared(self, step: Step, _: StepResults) -> StepResults | None:
         """Done if the policy was to be deleted and is gone. Setting a policy can be repeated."""
-        return None if step.inputs["accounts"] or self.backups.policy(step.inputs["arn"]) else {}
+        return None if step.inputs["accounts"] or self.use(AwsBackups).policy(step.inputs["arn"]) else {}
 
-    def _read_spare(self, precondition: Precondition, _: Found) -> Precondition:
+    def _read_spare(self, precondition: Precondition, _: StepResults) -> Precondition:
         return self._spare(self.show(precondition.inputs["backup"]))
 
     def _spare(self, backup: Backup) -> Precondition:
@@ -265,7 +258,7 @@ class BackupService:
 
     def _sharing(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
         says = f"share it with {', '.join(accounts)}" if accounts else "stop sharing it"
-        step = _one(Action.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
+        step = _one(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
         step = replace(step, inputs={**step.inputs, "arn": backup.arn, "accounts": " ".join(accounts)})
         return self._plan(title, backup, (step,), is_ready(backup), warnings=warnings)
 
@@ -277,8 +270,10 @@ class BackupService:
         *preconditions: Precondition,
         warnings: tuple[str, ...] = (),
     ) -> Plan:
-        return self.drafts.plan(title, None, steps, preconditions, subject=backup.backup_id, warnings=warnings)
+        return self.connection.plan(
+            "backup", title, None, steps, preconditions, subject=backup.backup_id, warnings=warnings
+        )
 
 
-def _one(action: Action, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:
+def _one(action: str, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:
     return Step(action=action, says=says, effect=effect, inputs={"backup": backup.backup_id}, permissions=(permission,))

@@ -1,132 +1,386 @@
-"""Lists clusters and backups, plans new clusters and HSMs, and waits for them."""
+"""Creates, restores, deletes, modifies, migrates and tags clusters: the plans and their steps."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import timedelta
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, HsmState
-from hsmctl.aws.ports import CallerIdentity, ControlPlane
-from hsmctl.base.errors import Conflict
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.ports import Clock
-from hsmctl.base.text_format import counted
-from hsmctl.change.operations import Operations, Playbook
-from hsmctl.change.plan_builder import PlanBuilder
-from hsmctl.change.rules.event import Event
-from hsmctl.change.rules.plan import Plan
-from hsmctl.cluster.cluster_runners import ClusterRunners
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import DESCRIBES, NewCluster, create_cluster_step, wait_cluster_step
+from hsmctl.cluster.rules.creation_checks import RETENTION_DAYS, check_options, quota_check, subnet_checks, zones_check
+from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys
+from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.connection import Service
+
+_PER_HSM = timedelta(minutes=30)
+"""How long the migration takes for each HSM (user guide, hsm1-to-hsm2-migration)."""
+
+_RESTORED = (
+    "do not initialize this cluster: its first HSM restores users, keys and policies",
+    "clients need the customer CA of the original cluster",
+    "keys and users deleted since the backup come back, also old passwords and mTLS settings",
+)
+_LIMITED = (
+    "until the cluster is ACTIVE again, keys, users, quorum and the number of HSMs cannot be changed",
+    "a rollback is possible for 24 hours; it loses everything created after the cluster became ACTIVE",
+    "every client of the last 7 days must have used SDK 5.9 or newer; hsmctl cannot check that",
+)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterService:
-    """The clusters of one region."""
+# The state of a restored cluster before its first HSM is UNCONFIRMED, so all three are accepted.
+_RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
 
-    clock: Clock
-    plane: ControlPlane
-    identity: CallerIdentity
-    operations: Operations
-    lifecycle: ClusterRunners
-    playbook: Callable[[], Playbook]
-    """Returns the playbook for plans about clusters and HSMs; called only when a plan runs."""
-    wanted: Sequence[str] = ()
-    """The context's clusters; empty means all."""
 
-    def list(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        """These clusters, or the context's; deleted ones are left out."""
-        return tuple(
-            cluster for cluster in self.plane.clusters(ids or self.wanted) if cluster.state is not ClusterState.DELETED
+class Clusters(Service):
+    """Plans changes of whole clusters; the clusters' playbook runs them."""
+
+    def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
+        """Create a cluster without HSMs, new or from a backup.
+
+        Raises:
+            UsageError: CloudHSM never accepts these options.
+            Conflict: the backup does not exist, is not READY or has another mode.
+        """
+        backup = self._backup(wanted.backup) if wanted.backup else None
+        wanted = replace(wanted, mode=wanted.mode or (backup.mode if backup else "") or "FIPS")
+        check_options(wanted.hsm_type, wanted.mode, wanted.subnets, wanted.retention_days)
+        if backup is not None:
+            _check_fits(backup, wanted)
+        subnets = self.use(AwsClusterPlacement).subnets(wanted.subnets)
+        preconditions = (
+            *subnet_checks(wanted.subnets, subnets, wanted.network_type),
+            zones_check(subnets).waived_by(waivers.get(SafetyCheck.ZONES, "")),
+            quota_check(
+                sum(each.state is not ClusterState.DELETED for each in self.plane.clusters()),
+                self.use(AwsClusterPlacement).quota(),
+            ),
+        )
+        what = f"restore {wanted.backup} to a new cluster" if wanted.backup else "create a cluster"
+        return self.connection.plan(
+            "cluster",
+            f"{what} in {self.plane.region}",
+            None,
+            (create_cluster_step(wanted), _RESTORE_WAIT if backup else wait_cluster_step("uninitialized")),
+            preconditions,
+            warnings=_RESTORED if backup else (),
         )
 
-    def show(self, cluster_id: str) -> Cluster:
-        """The cluster with this id.
+    def plan_delete(self, cluster: Cluster, waivers: Waivers) -> Plan:
+        """Delete a cluster without HSMs.
 
         Raises:
-            Conflict: this region and account have no such cluster.
+            Conflict: the cluster still has HSMs.
         """
-        return self.lifecycle.cluster(cluster_id)
+        name = cluster.cluster_id
+        if existing_hsms(cluster):
+            fix = f"hsmctl cluster scale {name} --to 0 --allow-outage REASON"
+            raise Conflict(
+                f"{name} has {len(existing_hsms(cluster))} HSMs", "only a cluster without HSMs can be deleted", fix
+            )
+        asked = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
+        if has_keys(cluster):
+            asked.append(SafetyCheck.RESTORABLE)
+        before = self.use(SafetyChecks).before_all(cluster, *asked, waivers=waivers)
+        delete = Step(
+            action=ClusterAction.DELETE_CLUSTER,
+            says=f"delete {name}",
+            effect=Effect.DESTROY,
+            permissions=("cloudhsm:DeleteCluster", "ec2:DeleteSecurityGroup"),
+            preconditions=before,
+        )
+        gone = Step(
+            action=ClusterAction.WAIT_DELETED,
+            says="wait until the cluster is deleted",
+            effect=Effect.WAIT,
+            permissions=DESCRIBES,
+        )
+        return self.connection.plan("cluster", f"delete {name}", cluster, (delete, gone))
 
-    def backups(self, cluster_id: str) -> tuple[Backup, ...]:
-        """The cluster's backups, newest first."""
-        backups = self.plane.backups(cluster_id)
-        return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
-
-    def only(self, cluster_id: str | None) -> Cluster:
-        """The cluster with this id, or the only cluster if no id is given.
+    def plan_retention(self, cluster: Cluster, days: int) -> Plan:
+        """Change the backup retention.
 
         Raises:
-            Conflict: no id is given, and there is no cluster or more than one.
+            UsageError: CloudHSM does not allow this number of days.
         """
-        if cluster_id is not None:
-            return self.show(cluster_id)
-        clusters = self.list()
-        if len(clusters) != 1:
-            if not clusters:
-                raise Conflict(f"no cluster in {self.plane.region}", "", "hsmctl cluster create, or another --region")
-            found = ", ".join(cluster.cluster_id for cluster in clusters)
-            raise Conflict(f"{len(clusters)} clusters in {self.plane.region}", found, "give the cluster's id or name")
-        return clusters[0]
+        if days not in RETENTION_DAYS:
+            raise UsageError(f"{days} days", "the backup retention is 7 to 379 days", "--retention 90")
+        shorter = cluster.backup_retention_days is not None and days < cluster.backup_retention_days
+        step = Step(
+            action=ClusterAction.MODIFY_CLUSTER,
+            says=f"keep backups {days} days",
+            # Backups that the shorter retention deletes can be restored for 7 days only.
+            effect=Effect.DESTROY if shorter else Effect.CHANGE,
+            inputs={"days": str(days)},
+            permissions=("cloudhsm:ModifyCluster",),
+        )
+        warnings = (
+            ("older backups will be deleted; to keep some of them, run hsmctl backup retain first",) if shorter else ()
+        )
+        title = f"keep the backups of {cluster.cluster_id} {days} days"
+        return self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
 
-    def plan_create(self, subnets: Sequence[str], *, hsm_type: str, mode: str, tags: Mapping[str, str]) -> Plan:
-        """Create a cluster without HSMs."""
-        from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
-
-        new = NewCluster(subnets=tuple(subnets), hsm_type=hsm_type, mode=mode, tags=tags)
-        steps = create_cluster_step(new), wait_cluster_step("uninitialized")
-        return self._plans.plan(f"create a cluster in {self.plane.region}", None, steps)
-
-    def plan_add_hsms(self, cluster: Cluster, zones: Sequence[str], *, together: bool = False) -> Plan:
-        """Add one HSM in each of `zones`; a zone can be repeated. For `together` see `add_steps`.
+    def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
+        """Migrate all HSMs to another type, or roll back.
 
         Raises:
-            Conflict: the cluster's state or subnets do not allow it.
+            Conflict: the cluster already has this type, or the time for a rollback is over.
         """
-        from hsmctl.cluster.rules.hsm_steps import add_steps, check_may_add
+        name = cluster.cluster_id
+        if cluster.hsm_type == hsm_type:
+            raise Conflict(f"{name} is already {hsm_type}", "there is nothing to do", f"hsmctl cluster show {name}")
+        back = hsm_type == "hsm1.medium"
+        if back and (cluster.rollback_until is None or cluster.rollback_until <= self.clock.now()):
+            until = (
+                f"the rollback ended {cluster.rollback_until}" if cluster.rollback_until else "AWS offers no rollback"
+            )
+            raise Conflict(f"{name} cannot be rolled back to {hsm_type}", until, "restore a backup into a new cluster")
+        asked = (SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)
+        before = self.use(SafetyChecks).before_all(cluster, *asked, waivers=waivers)
+        size = Precondition(
+            what=f"the cluster has at most {MIGRATION_LIMIT} HSMs",
+            problem=f"the cluster has more than {MIGRATION_LIMIT} HSMs",
+            holds=len(existing_hsms(cluster)) <= MIGRATION_LIMIT,
+            why=f"{len(existing_hsms(cluster))} HSMs",
+            fix=f"hsmctl cluster scale {name} --to {MIGRATION_LIMIT}",
+        )
+        return self.connection.plan(
+            "cluster",
+            f"{'roll back' if back else 'migrate'} {name} from {cluster.hsm_type} to {hsm_type}",
+            cluster,
+            (_migrating(hsm_type, before), _migrated(hsm_type, len(existing_hsms(cluster)))),
+            (size,),
+            warnings=_LIMITED,
+        )
 
-        check_may_add(cluster, zones)
-        title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
-        return self._plans.plan(title, cluster, add_steps(cluster, zones, together=together))
+    def plan_tag(self, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
+        """Set tags of a cluster."""
+        said = " ".join(f"{name}={value}" for name, value in tags.items())
+        step = Step(
+            action=ClusterAction.TAG,
+            says=f"set tags {said}",
+            inputs={f"tag:{name}": value for name, value in tags.items()},
+            permissions=("cloudhsm:TagResource",),
+        )
+        return self.connection.plan("cluster", f"tag {cluster.cluster_id}", cluster, (step,))
 
-    def waiting(self, cluster_id: str, done: Callable[[Cluster], bool], seconds: float) -> Wait[Cluster]:
-        """Check a cluster until `done` is true, for at most this many seconds.
+    def plan_untag(self, cluster: Cluster, names: Sequence[str]) -> Plan:
+        """Remove tags from a cluster."""
+        step = Step(
+            action=ClusterAction.UNTAG,
+            says=f"remove tags {' '.join(names)}",
+            inputs=dict.fromkeys((f"tag:{name}" for name in names), ""),
+            permissions=("cloudhsm:UntagResource",),
+        )
+        return self.connection.plan("cluster", f"untag {cluster.cluster_id}", cluster, (step,))
+
+    def _backup(self, name: str) -> Backup:
+        """The backup with this id or ARN; the backup of another account is accepted without a check.
 
         Raises:
-            Unreachable: the time is over.
-            Conflict: the cluster does not exist any more, or AWS could not create one of its HSMs.
+            Conflict: this region has no such backup.
         """
-        from hsmctl.cluster.rules.hsm_steps import check_created
+        for backup in self.plane.backups():
+            if name in (backup.backup_id, backup.arn):
+                return backup
+        if name.startswith("arn:"):
+            return Backup(backup_id=name.rpartition("/")[2], state=BackupState.READY, arn=name)
+        raise Conflict(f"{name} not found", f"no such backup in {self.plane.region}", "hsmctl backup list")
 
-        def look() -> Cluster:
-            cluster = self.show(cluster_id)
-            if not done(cluster):
-                check_created(cluster)
-            return cluster
 
-        return until(
+def _check_fits(backup: Backup, wanted: NewCluster) -> None:
+    """Refuse a restore that CloudHSM would refuse (user guide, cluster-hsm-types)."""
+    if backup.state is not BackupState.READY:
+        raise Conflict(
+            f"{backup.backup_id} is {backup.state}", "only a READY backup can be restored", "hsmctl backup list"
+        )
+    if backup.mode and backup.mode != wanted.mode:
+        raise Conflict(
+            f"{backup.backup_id} is {backup.mode}",
+            f"it cannot be restored to a {wanted.mode} cluster",
+            f"--mode {backup.mode}",
+        )
+
+
+def _migrating(hsm_type: str, before: tuple[Precondition, ...]) -> Step:
+    return Step(
+        action=ClusterAction.MODIFY_CLUSTER,
+        says=f"start the migration to {hsm_type}",
+        effect=Effect.DESTROY,
+        inputs={"hsm_type": hsm_type},
+        states=frozenset({ClusterState.ACTIVE}),
+        permissions=("cloudhsm:ModifyCluster",),
+        preconditions=before,
+    )
+
+
+def _migrated(hsm_type: str, hsms: int) -> Step:
+    limit = _PER_HSM * max(1, hsms) * 3
+    return Step(
+        action=ClusterAction.WAIT_CLUSTER,
+        says=f"wait until the cluster is ACTIVE with {hsm_type} HSMs",
+        effect=Effect.WAIT,
+        inputs={"state": "active", "hsm_type": hsm_type, "limit": str(limit.total_seconds())},
+        permissions=DESCRIBES,
+        usual=_PER_HSM * max(1, hsms),
+    )
+
+
+_LIMIT = timedelta(hours=1)
+_LISTED_WITHIN = 120.0
+"""Seconds after which AWS must list a new cluster."""
+_LEAVING = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
+_DEAD_ENDS = frozenset({ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED, ClusterState.DEGRADED})
+
+
+class ClusterRunners(Service):
+    """Runs the steps of cluster plans."""
+
+    def runners(self) -> Mapping[str, Runner]:
+        """The runner of each step."""
+        return {
+            ClusterAction.CREATE_CLUSTER: Runner(
+                self._create_cluster, self._created_cluster, self._known_clusters, late=self.connection.grace_time
+            ),
+            ClusterAction.WAIT_CLUSTER: Runner(self._wait_cluster),
+            ClusterAction.DELETE_CLUSTER: Runner(self._delete, self._deleted, fresh_checks=True),
+            ClusterAction.WAIT_DELETED: Runner(self._wait_deleted),
+            ClusterAction.MODIFY_CLUSTER: Runner(self._modify, self._modified),
+            # Tags can be set and removed again without looking first.
+            ClusterAction.TAG: Runner(self._tag, lambda *_: None),
+            ClusterAction.UNTAG: Runner(self._untag, lambda *_: None),
+        }
+
+    def _create_cluster(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield "calling CreateCluster"
+        inputs = step.inputs
+        cluster = self.plane.create_cluster(
+            hsm_type=inputs["hsm_type"],
+            mode=inputs["mode"],
+            subnets=inputs["subnets"].split(),
+            tags={name[4:]: value for name, value in inputs.items() if name.startswith("tag:")},
+            network_type=inputs.get("network_type", ""),
+            source_backup=inputs.get("source_backup", ""),
+            retention_days=int(inputs["retention_days"]) if "retention_days" in inputs else None,
+        )
+        return {"cluster_id": cluster.cluster_id}
+
+    def _known_clusters(self, _: Step, __: StepResults) -> StepResults:
+        self.plane.prepare()
+        return {"known_clusters": " ".join(cluster.cluster_id for cluster in self.plane.clusters())}
+
+    def _created_cluster(self, step: Step, found: StepResults) -> StepResults | None:
+        """Find the cluster that CreateCluster made although its answer was lost, by its type and subnets.
+
+        Raises:
+            Conflict: several new clusters match.
+        """
+        known, inputs = found.get("known_clusters", "").split(), step.inputs
+        made = [
+            cluster.cluster_id
+            for cluster in self.plane.clusters()
+            if cluster.cluster_id not in known
+            and cluster.hsm_type == inputs["hsm_type"]
+            and set(cluster.subnets.values()) == set(inputs["subnets"].split())
+        ]
+        if len(made) > 1:
+            raise Conflict(
+                "several new clusters match this operation",
+                ", ".join(made),
+                "hsmctl operation abandon ID --reason TEXT",
+            )
+        return {"cluster_id": made[0]} if made else None
+
+    def _wait_cluster(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        """Wait until the cluster has one of the step's states, and the step's HSM type if it names one."""
+        wanted = {ClusterState(state) for state in step.inputs["state"].split()}
+        hsm_type, listed_by = step.inputs.get("hsm_type", ""), self.clock.monotonic() + _LISTED_WITHIN
+        cluster_id = found["cluster_id"]
+
+        def look() -> Cluster | None:
+            early = self.clock.monotonic() < listed_by
+            return None if early and not self.plane.clusters([cluster_id]) else self._alive(cluster_id)
+
+        yield from until(
             look,
-            done,
-            _words,
+            lambda cluster: cluster is not None and cluster.state in wanted and hsm_type in ("", cluster.hsm_type),
+            lambda cluster: f"{cluster_id} is " + (_described(cluster, hsm_type) if cluster else "not listed yet"),
             clock=self.clock,
-            every=self.lifecycle.every,
-            limit=timedelta(seconds=seconds),
+            every=self.connection.poll_interval,
+            limit=timedelta(seconds=float(step.inputs.get("limit", _LIMIT.total_seconds()))),
         )
+        return {}
 
-    def apply(self, plan: Plan) -> Iterator[Event]:
-        """Run a plan of this service; for errors see `Operations.apply`."""
-        return self.operations.apply(plan, self.playbook())
+    def _wait_deleted(self, _: Step, found: StepResults) -> Wait[StepResults]:
+        yield from until(
+            lambda: self.plane.clusters([found["cluster_id"]]),
+            lambda clusters: all(cluster.state is ClusterState.DELETED for cluster in clusters),
+            lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state}",
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LIMIT,
+        )
+        return {}
 
-    @property
-    def _plans(self) -> PlanBuilder:
-        return PlanBuilder(clock=self.clock, plane=self.plane, identity=self.identity)
+    def _delete(self, _: Step, found: StepResults) -> Wait[StepResults]:
+        yield "calling DeleteCluster"
+        self.plane.delete_cluster(found["cluster_id"])
+        return {}
+
+    def _deleted(self, _: Step, found: StepResults) -> StepResults | None:
+        """Done if the cluster is deleted or being deleted."""
+        clusters = self.plane.clusters([found["cluster_id"]])
+        return {} if all(cluster.state in _LEAVING for cluster in clusters) else None
+
+    def _modify(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield "calling ModifyCluster"
+        if "hsm_type" in step.inputs:
+            self.use(AwsClusterEdits).change_type(found["cluster_id"], step.inputs["hsm_type"])
+        else:
+            self.use(AwsClusterEdits).keep_backups(found["cluster_id"], int(step.inputs["days"]))
+        return {}
+
+    def _modified(self, step: Step, found: StepResults) -> StepResults | None:
+        """Done if the cluster already has the new setting or is changing to it."""
+        cluster, inputs = self.account.cluster(found["cluster_id"]), step.inputs
+        if "hsm_type" in inputs:
+            moving = cluster.state in (ClusterState.MODIFY_IN_PROGRESS, ClusterState.ROLLBACK_IN_PROGRESS)
+            return {} if moving or cluster.hsm_type == inputs["hsm_type"] else None
+        return {} if cluster.backup_retention_days == int(inputs["days"]) else None
+
+    def _tag(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield "calling TagResource"
+        self.use(AwsClusterEdits).tag(step.inputs.get("resource", found.get("cluster_id", "")), _tags(step))
+        return {}
+
+    def _untag(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield "calling UntagResource"
+        self.use(AwsClusterEdits).untag(step.inputs.get("resource", found.get("cluster_id", "")), list(_tags(step)))
+        return {}
+
+    def _alive(self, cluster_id: str) -> Cluster:
+        """The cluster; raises Conflict if it is DEGRADED or deleted, because waiting is then useless."""
+        cluster = self.account.cluster(cluster_id)
+        if cluster.state in _DEAD_ENDS:
+            why = cluster.message or "AWS gave no reason"
+            raise Conflict(f"{cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster_id}")
+        return cluster
 
 
-def all_active(cluster: Cluster) -> bool:
-    """Whether all HSMs are ACTIVE; AWS can list deleted ones for a while."""
-    return all(hsm.state in (HsmState.ACTIVE, HsmState.DELETED) for hsm in cluster.hsms)
+def _described(cluster: Cluster, hsm_type: str) -> str:
+    """The cluster's state, and how many HSMs already have the new type, if there is one."""
+    done = sum(1 for hsm in cluster.hsms if hsm.hsm_type == hsm_type)
+    return cluster.state + (f", {done} of {len(cluster.hsms)} HSMs are {hsm_type}" if hsm_type else "")
 
 
-def _words(cluster: Cluster) -> str:
-    """The state of a cluster and of its HSMs that are not ACTIVE."""
-    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
-    return ", ".join((f"{cluster.cluster_id} is {cluster.state}", *moving))
+def _tags(step: Step) -> dict[str, str]:
+    return {name[4:]: value for name, value in step.inputs.items() if name.startswith("tag:")}

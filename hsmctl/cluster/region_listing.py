@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.control_plane import ControlPlane
+from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
+from hsmctl.connection import Connection
+
+_TRIES_IN_EACH_REGION = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,3 +56,23 @@ class _Asked:
 
     def __str__(self) -> str:
         return str(self.place)
+
+
+def region_sources(
+    connection: Connection, regions: Sequence[str], *, everywhere: bool, named: bool
+) -> list[RegionSource]:
+    """The regions to list clusters of: these, all that CloudHSM is in, or the context's own.
+
+    `named` shows the context's name. A region that fails is asked once more at most, so that the others need not
+    wait for it.
+    """
+    wanted = connection.aws.regions() if everywhere else list(regions) or [connection.aws.plane.region]
+    planes = [connection.aws.plane_in(region, _TRIES_IN_EACH_REGION) for region in wanted]
+    ids = () if everywhere or regions else connection.context.clusters
+    name = connection.context.name if named else ""
+    return [RegionSource(name, plane.region, partial(_existing, plane, ids)) for plane in planes]
+
+
+def _existing(plane: ControlPlane, ids: Sequence[str]) -> Sequence[Cluster]:
+    """The clusters of a region that are not deleted."""
+    return [cluster for cluster in plane.clusters(ids) if cluster.state is not ClusterState.DELETED]

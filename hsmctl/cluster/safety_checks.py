@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import timedelta
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster
-from hsmctl.aws.metric_values import Samples
-from hsmctl.aws.ports import ControlPlane, KeyStores, Metrics
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.ports import Clock
 from hsmctl.change.operations import Reader
-from hsmctl.change.ports import Holds
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import Found
+from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.ports import CustomerCa
-from hsmctl.cluster.rules import key_count_checks, safety_checks
+from hsmctl.cluster.io.customer_ca import FileCustomerCa
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.rules import safety_checks
+from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
+from hsmctl.connection import Service
 
 T = TypeVar("T")
 
@@ -32,22 +32,21 @@ KEY_COUNT_METRIC = "HsmKeysTokenOccupied"
 UNHEALTHY = "HsmUnhealthy"
 
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
-_WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.RICHEST)
+_WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 _LAST = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
 
+_COUNTS_SPAN = timedelta(minutes=15)
+LAB_COUNTS_SPAN = timedelta(seconds=150)
+"""The lab replicates within seconds, so its last value is enough; that one is up to two minutes old."""
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SafetyCheckService:
+
+class SafetyChecks(Service):
     """The safety checks of one region."""
 
-    clock: Clock
-    plane: ControlPlane
-    holds: Holds
-    key_stores: KeyStores
-    metrics: Metrics
-    customer_ca: CustomerCa
-    span: timedelta
-    """How long the HSMs must have had equal key counts."""
+    @property
+    def span(self) -> timedelta:
+        """How long the counts of keys must have been equal."""
+        return LAB_COUNTS_SPAN if self.connection.in_lab else _COUNTS_SPAN
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
         """Run the checks for deleting HSMs."""
@@ -81,7 +80,7 @@ class SafetyCheckService:
         known = samples.value if isinstance(samples, Ok) else {}
         return {name: values[-1].value for name, values in known.items() if values}
 
-    def _read(self, precondition: Precondition, found: Found) -> Precondition:
+    def _read(self, precondition: Precondition, found: StepResults) -> Precondition:
         """Check the precondition again."""
         clusters = self.plane.clusters([found["cluster_id"]])
         if not clusters:
@@ -100,19 +99,21 @@ class SafetyCheckService:
         judges: Mapping[SafetyCheck, Callable[[], Precondition]] = {
             SafetyCheck.SETTLED: lambda: safety_checks.settled(cluster),
             SafetyCheck.HOLD: lambda: safety_checks.no_hold(
-                cluster.cluster_id, _outcome(lambda: self.holds.of(cluster.cluster_id))
+                cluster.cluster_id, _outcome(lambda: self.connection.holds.of(cluster.cluster_id))
             ),
-            SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(cluster, leaving, _outcome(self.key_stores.all)),
+            SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
+                cluster, leaving, _outcome(self.use(AwsKeyStores).all)
+            ),
             SafetyCheck.COUNTS: lambda: key_count_checks.equal_counts(
                 [hsm.hsm_id for hsm in cluster.active_hsms], samples, self.span
             ),
-            SafetyCheck.RICHEST: lambda: key_count_checks.not_richest(cluster, leaving, samples),
+            SafetyCheck.MOST_KEYS: lambda: key_count_checks.not_richest(cluster, leaving, samples),
             SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, leaving),
             SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, leaving),
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),
             SafetyCheck.RESTORABLE: lambda: safety_checks.restorable(cluster, self._backups(cluster)),
             SafetyCheck.CUSTOMER_CA: lambda: safety_checks.ca_located(
-                _outcome(lambda: self.customer_ca.located(cluster))
+                _outcome(lambda: self.use(FileCustomerCa).located(cluster))
             ),
             SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, leaving, self._unhealthy(cluster)),
         }
@@ -125,7 +126,7 @@ class SafetyCheckService:
         ids = [hsm.hsm_id for hsm in cluster.hsms]
         if not ids:
             return Ok({})
-        return _outcome(lambda: self.metrics.samples(cluster.cluster_id, ids, name, self.span))
+        return _outcome(lambda: self.use(AwsMetrics).samples(cluster.cluster_id, ids, name, self.span))
 
     def _unhealthy(self, cluster: Cluster) -> Outcome[frozenset[str]]:
         samples = self._metric(cluster, UNHEALTHY)

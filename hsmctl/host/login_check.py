@@ -9,15 +9,18 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
-from hsmctl.base.ports import Clock
-from hsmctl.host.cli_hosts import ConsoleService
-from hsmctl.host.cli_ports import LoginGate
+from hsmctl.host.approval import LoginGate
 from hsmctl.host.rules.user import HsmUser, Role, check_may_log_in, find
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import ConsoleChooser
 
 _logger = logging.getLogger(__name__)
 
@@ -25,7 +28,7 @@ _logger = logging.getLogger(__name__)
 class LockedUserCheck:
     """A gate that checks the user before the next gate."""
 
-    def __init__(self, console: Callable[[], ConsoleService], gate: LoginGate, clock: Clock) -> None:
+    def __init__(self, console: Callable[[], ConsoleChooser], gate: LoginGate, clock: Clock) -> None:
         self._console = console
         self._gate = gate
         self._clock = clock
@@ -39,9 +42,9 @@ class LockedUserCheck:
             Denied: the user is locked or differs between HSMs, or the next gate refuses. Nothing was sent.
             Conflict: there is no such user, or it is not a crypto user.
         """
-        if replica.realm and (replica.realm, login.user) not in self._looked:
-            self._check(replica.realm, login.user, deadline)
-            self._looked.add((replica.realm, login.user))
+        if replica.cluster_id and (replica.cluster_id, login.user) not in self._looked:
+            self._check(replica.cluster_id, login.user, deadline)
+            self._looked.add((replica.cluster_id, login.user))
         with self._gate(replica, login, deadline):
             yield
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
-from hsmctl.integration.context import IntegrationContext
+from hsmctl.connection import Service
 from hsmctl.integration.inspection import IntegrationInspection, ServiceLogin
+from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.integration.records import IntegrationRecords
 from hsmctl.integration.rules import host_checks
 from hsmctl.integration.rules.finding import CheckedIntegration, unread
@@ -17,19 +18,15 @@ from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.service_keys import find_replicas, login_of
 
 
-@dataclass(frozen=True, slots=True)
-class IntegrationChecks:
+class IntegrationChecks(Service):
     """Checks the integrations of a context."""
-
-    services: IntegrationContext
-    records: IntegrationRecords
 
     def check(
         self, names: Sequence[str] = (), hosts: Sequence[str] = (), password_file: str = "", *, seconds: float
     ) -> list[CheckedIntegration]:
         """Check the named integrations, or all; raises Conflict if it is certain that a named one does not exist."""
-        clock = self.services.clock
-        deadline, listing = clock.monotonic() + seconds, self.records.list(hosts, seconds=seconds / 3)
+        clock = self.connection.clock
+        deadline, listing = clock.monotonic() + seconds, self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
         chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
         if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):
             raise Conflict(f"no integration {min(missing)}", "no host has it", "hsmctl integration list")
@@ -47,11 +44,11 @@ class IntegrationChecks:
 
     def _access(self, one: Integration, password_file: str) -> ServiceLogin | HsmctlError:
         try:
-            replicas = find_replicas(self.services, one.cluster_id, one.token)
-            own = self.services.login_entry(replicas[0]).user
+            replicas = find_replicas(self.connection, one.cluster_id, one.token)
+            own = self.connection.login_entry(replicas[0]).user
             on_host = own and own != one.crypto_user and one.product is not Product.ORACLE
             return ServiceLogin(
-                replicas, None if on_host else login_of(self.services, replicas[0], one.crypto_user, password_file)
+                replicas, None if on_host else login_of(self.connection, replicas[0], one.crypto_user, password_file)
             )
         except Interrupted:
             raise
@@ -59,9 +56,9 @@ class IntegrationChecks:
             return error
 
     def _check(self, one: Integration, access: ServiceLogin | HsmctlError) -> CheckedIntegration:
-        with self.records.hosts.open(one.host) as host:
+        with self.use(ServiceHosts).open(one.host) as host:
             host.check_root()
-            inspection = IntegrationInspection(self.services, host, one, access)
+            inspection = IntegrationInspection(self.connection, host, one, access)
             return CheckedIntegration(one.host, one, tuple(inspection.findings()), inspection.service)
 
 

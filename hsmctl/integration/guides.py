@@ -3,30 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, Interrupted
+from hsmctl.base.findings import Finding
+from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
-from hsmctl.integration.context import IntegrationContext
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unread, warn
+from hsmctl.integration.rules.finding import bad, ok, unread, warn
 from hsmctl.integration.rules.guides import GUIDES, GuideStep, GuideValues, vault_labels
 from hsmctl.integration.rules.key_checks import cluster_finding
 from hsmctl.integration.service_keys import ServiceKeys, find_replicas, login_of
 from hsmctl.token.rules.key import ObjectClass, text
 
 
-@dataclass(frozen=True, slots=True)
-class IntegrationGuides:
+class IntegrationGuides(Service):
     """The guides for the clusters of a context."""
-
-    services: IntegrationContext
 
     def guide(
         self, product: str, cluster: Cluster, given: GuideValues, password_file: str
-    ) -> tuple[tuple[GuideStep, ...], tuple[IntegrationFinding, ...]]:
+    ) -> tuple[tuple[GuideStep, ...], tuple[Finding, ...]]:
         """The steps, and the state of the cluster, the crypto user and the keys."""
-        context = self.services.context
+        context = self.connection.context
         token = next((each for each in context.tokens if each.cluster == cluster.cluster_id), None)
         values = replace(
             given,
@@ -40,9 +38,9 @@ class IntegrationGuides:
         keys = self._keys(cluster, values.crypto_user, password_file, labels) if labels and user.level != "bad" else ()
         return tuple(GUIDES[product](values)), (cluster_finding(cluster), user, *keys)
 
-    def _user(self, cluster: Cluster, name: str) -> IntegrationFinding:
+    def _user(self, cluster: Cluster, name: str) -> Finding:
         try:
-            with self.services.console.open(cluster.cluster_id) as console:
+            with self.connection.console.open(cluster.cluster_id) as console:
                 user = next((each for each in console.users() if each.name.lower() == name.lower()), None)
         except HsmctlError as error:
             return unread("crypto user", error)
@@ -52,12 +50,10 @@ class IntegrationGuides:
             return bad("crypto user", f"{name} is locked, or differs between HSMs", "hsmctl user list")
         return ok("crypto user", f"{name} exists and is not locked")
 
-    def _keys(
-        self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]
-    ) -> Iterator[IntegrationFinding]:
+    def _keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:
         try:
-            replicas = find_replicas(self.services, cluster.cluster_id, "")
-            hsm = ServiceKeys(self.services, replicas, login_of(self.services, replicas[0], user, password_file))
+            replicas = find_replicas(self.connection, cluster.cluster_id, "")
+            hsm = ServiceKeys(self.connection, replicas, login_of(self.connection, replicas[0], user, password_file))
             secret = (each for each in hsm.listed if each.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE))
             found = [each for each in secret if text(each.label) in labels]
             yield from hsm.presence(found)

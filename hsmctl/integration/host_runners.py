@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.findings import Finding
 from hsmctl.change.rules.operation import OperationFailed
-from hsmctl.change.rules.plan import Action, Step
-from hsmctl.integration.context import IntegrationContext
+from hsmctl.change.rules.plan import Step
+from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.key_runners import store_certificates
-from hsmctl.integration.ports import ServiceHost
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
 from hsmctl.integration.rules.file_parts import edits_since, file_changes
 from hsmctl.integration.rules.files import own_folders, parts_of
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, required
+from hsmctl.integration.rules.finding import bad, required
 from hsmctl.integration.rules.foreign_files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts
 from hsmctl.integration.rules.host_commands import HostCommand, key_store_commands, service_commands
 from hsmctl.integration.rules.integration import (
@@ -31,17 +32,21 @@ from hsmctl.integration.rules.integration import (
 from hsmctl.integration.rules.key_checks import handshake_finding
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
-from hsmctl.integration.rules.steps import IntegrationChange
+from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys, planned_keys
 from hsmctl.integration.token_environment import redacted_values, stored_values, token_values
-from hsmctl.lab_client.ports import CloneUser
+from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.values import CloneUser
+
+if TYPE_CHECKING:
+    from hsmctl.integration.io.shell_host import ServiceHost
 
 _START_SECONDS = 20.0
 _TOMCAT_START_SECONDS = 180.0
 
 
-def handshake_findings(host: ServiceHost, integration: Integration) -> list[IntegrationFinding]:
+def handshake_findings(host: ServiceHost, integration: Integration) -> list[Finding]:
     """Whether the server completes a TLS handshake with each key."""
     try:
         served = read_certificates(host.handshakes(integration), "the answer of the server")
@@ -54,7 +59,7 @@ def handshake_findings(host: ServiceHost, integration: Integration) -> list[Inte
 class ServiceHostStep:
     """One step on a connected host."""
 
-    services: IntegrationContext
+    services: Connection
     host: ServiceHost
     change: IntegrationChange
     step: Step
@@ -70,7 +75,7 @@ class ServiceHostStep:
         try:
             HOST_STEPS[self.step.action](self)
         except Conflict as error:
-            if self.step.action in (Action.SAVE_FILES, Action.DISCARD_SAVED):
+            if self.step.action in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED):
                 raise
             if not self._may_have_written():
                 self._discard(self.change.before)
@@ -85,7 +90,7 @@ class ServiceHostStep:
         """Give the service's user its own copy of the lab's keys."""
         one = self.change.integration
         user = CloneUser(owner=one.user, cluster_id=one.cluster_id, pin=self._keys().pin)
-        self.services.lab.clone_for(one.name, one.lab_folder, user)
+        self.services.use(LabRunner).clone_for(one.name, one.lab_folder, user)
 
     def write(self) -> None:
         """Write the files. Those of others are read again first, so that changes since the plan stay."""
@@ -130,7 +135,7 @@ class ServiceHostStep:
     def _check_host(self) -> None:
         """A resumed operation can meet another machine of the same name, or the work of another operator."""
         change, one = self.change, self.change.integration
-        began = self.step.action not in (Action.SAVE_FILES, Action.DISCARD_SAVED)
+        began = self.step.action not in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED)
         if began and not self.host.files.read([change.saved]):
             hint = "resume the operation with the context that started it, or abandon it"
             raise Conflict(f"{one.host} does not have the files that the operation saved", f"no {change.saved}", hint)
@@ -149,7 +154,9 @@ class ServiceHostStep:
     def _may_have_written(self) -> bool:
         """The record is written first, so no file has changed while the host has the earlier one."""
         change = self.change
-        early = self.step.action in (Action.COPY_LAB_KEYS, Action.WRITE_FILES) and not change.removes
+        early = (
+            self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES) and not change.removes
+        )
         repairs = change.before and record_of(change.before) == record_of(change.integration)
         return not early or self._installed() != change.before or bool(repairs)
 
@@ -164,7 +171,7 @@ class ServiceHostStep:
         told = "the earlier files are back; correct the cause and run the command again"
         try:
             self._restore_token()
-            if self.step.action in (Action.RESTART_SERVICE, Action.CHECK_SERVICE):
+            if self.step.action in (IntegrationAction.RESTART_SERVICE, IntegrationAction.CHECK_SERVICE):
                 self._run(service_commands(one, "restart" if change.running else "stop"))
         except Conflict as error:
             told = f"the earlier files are back, but the service may be down: {error}"
@@ -196,7 +203,7 @@ class ServiceHostStep:
     def _discard(self, stays: Integration | None) -> None:
         one = self.change.integration
         # The lab refuses a folder that has other content, which must stay.
-        copied = one.lab_folder and self.step.action is not Action.COPY_LAB_KEYS
+        copied = one.lab_folder and self.step.action != IntegrationAction.COPY_LAB_KEYS
         lab = [one.lab_folder] if copied and not (stays and stays.lab_folder) else []
         self.host.files.discard([self.change.saved, *lab], own_folders(one))
 
@@ -210,12 +217,12 @@ class ServiceHostStep:
                 self.host.run(command)
 
 
-HOST_STEPS: Mapping[Action, Callable[[ServiceHostStep], None]] = {
-    Action.SAVE_FILES: ServiceHostStep.save,
-    Action.COPY_LAB_KEYS: ServiceHostStep.copy_lab_keys,
-    Action.WRITE_FILES: ServiceHostStep.write,
-    Action.TEST_SERVICE: ServiceHostStep.test,
-    Action.RESTART_SERVICE: ServiceHostStep.restart,
-    Action.CHECK_SERVICE: ServiceHostStep.check,
-    Action.DISCARD_SAVED: ServiceHostStep.finish,
+HOST_STEPS: Mapping[str, Callable[[ServiceHostStep], None]] = {
+    IntegrationAction.SAVE_FILES: ServiceHostStep.save,
+    IntegrationAction.COPY_LAB_KEYS: ServiceHostStep.copy_lab_keys,
+    IntegrationAction.WRITE_FILES: ServiceHostStep.write,
+    IntegrationAction.TEST_SERVICE: ServiceHostStep.test,
+    IntegrationAction.RESTART_SERVICE: ServiceHostStep.restart,
+    IntegrationAction.CHECK_SERVICE: ServiceHostStep.check,
+    IntegrationAction.DISCARD_SAVED: ServiceHostStep.finish,
 }

@@ -6,18 +6,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property, partial
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
+from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.secret import Secret
-from hsmctl.integration.context import IntegrationContext
+from hsmctl.connection import Connection
 from hsmctl.integration.host_runners import handshake_findings
 from hsmctl.integration.io.certificates import read_certificates
-from hsmctl.integration.ports import ServiceHost
 from hsmctl.integration.rules import host_checks, key_checks, oracle
 from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_fields
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
 from hsmctl.integration.rules.files import parts_of, paths_of
-from hsmctl.integration.rules.finding import IntegrationFinding, IntegrationLevel, bad, ok, unknown, unread, warn, worst
+from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn, worst
 from hsmctl.integration.rules.foreign_files import foreign_files, foreign_finding
 from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import configuration_tests
@@ -26,9 +27,12 @@ from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys
 from hsmctl.integration.surroundings import Surroundings
 from hsmctl.integration.token_environment import known_values, redacted_values
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.integration.io.shell_host import ServiceHost
 
 _KEY_FOLDERS = ("/etc/ssl", "/etc/pki", "/etc/hsmctl")
 
@@ -46,12 +50,12 @@ class ServiceLogin:
 class IntegrationInspection:
     """The check of one integration on its connected host."""
 
-    services: IntegrationContext
+    services: Connection
     host: ServiceHost
     one: Integration
     access: ServiceLogin | HsmctlError
 
-    def findings(self) -> Iterator[IntegrationFinding]:
+    def findings(self) -> Iterator[Finding]:
         """Causes first, then what follows from them."""
         one, around = self.one, Surroundings(self.services, self.host, self.one)
         foreign = foreign_files(one, self._parts, one, self._files)
@@ -71,7 +75,7 @@ class IntegrationInspection:
             yield from _or_unread(
                 "key", lambda: (self._master_keys if one.product is Product.ORACLE else self._keys)(hsm)
             )
-        yield from self._tests(safe=worst(files) is IntegrationLevel.OK)
+        yield from self._tests(safe=worst(files) is FindingLevel.OK)
         if one.unit:
             yield host_checks.service_finding(one, self.service)
         if one.product in SERVERS:
@@ -112,7 +116,7 @@ class IntegrationInspection:
             return error
         return hsm
 
-    def _login(self) -> Iterator[IntegrationFinding]:
+    def _login(self) -> Iterator[Finding]:
         one, hsm, fix = self.one, self._hsm, self.one.command("apply")
         if isinstance(hsm, HsmctlError):
             if isinstance(hsm, Denied) and isinstance(self.access, ServiceLogin) and self.access.login is None:
@@ -125,13 +129,13 @@ class IntegrationInspection:
         else:
             yield bad("PIN", f"{one.path('pin')} is not the PIN that the HSM accepts; a restart can lock the user", fix)
 
-    def _access(self, needed: Sequence[str]) -> Iterator[IntegrationFinding]:
+    def _access(self, needed: Sequence[str]) -> Iterator[Finding]:
         one = self.one
         own = [part for part in self._parts if isinstance(part, OwnFile) and part.path in self._files]
         paths = [part.path for part in own if part.owner == one.user or (not part.secret and one.path() in part.path)]
         yield host_checks.access_finding(one, self.host.closed_to(one.user, [*needed, *paths], one.lab_folder))
 
-    def _keys(self, hsm: ServiceKeys) -> Iterator[IntegrationFinding]:
+    def _keys(self, hsm: ServiceKeys) -> Iterator[Finding]:
         one = self.one
         yield from hsm.presence([key.identity for key in one.keys])
         private = [key for key in one.keys if key.identity in hsm.listed and key.object_class == ObjectClass.PRIVATE]
@@ -143,12 +147,12 @@ class IntegrationInspection:
             folders = [folder for folder in (*_KEY_FOLDERS, one.home) if folder]
             yield from key_checks.key_file_findings(public, self.host.key_files(folders), folders)
 
-    def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[IntegrationFinding]:
+    def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
         path = self.one.path(f"{key.kind}.crt")
         installed = read_certificates(self._files.get(path, HostFile()).content, path)[0]
         yield key_checks.certificate_finding(self.one, key, installed, public_key, self.services.clock.now())
 
-    def _tests(self, *, safe: bool) -> Iterator[IntegrationFinding]:
+    def _tests(self, *, safe: bool) -> Iterator[Finding]:
         """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""
         tests, what = list(configuration_tests(self.one)), "next start"
         if tests and not safe:
@@ -162,14 +166,14 @@ class IntegrationInspection:
             except Conflict as error:
                 yield bad(what, str(error), "correct that before the service is restarted")
 
-    def _library_copy(self) -> IntegrationFinding:
+    def _library_copy(self) -> Finding:
         one, copy = self.one, oracle.library_copy(self.one)
         installed = self.host.files.read([one.module]).get(one.module)
         if installed and installed.content == self._files.get(copy, HostFile()).content:
             return ok("library copy", f"{copy} is the installed library")
         return bad("library copy", f"{copy} differs from {one.module}", f"{one.command('apply')}; restart the database")
 
-    def _master_keys(self, hsm: ServiceKeys) -> Iterator[IntegrationFinding]:
+    def _master_keys(self, hsm: ServiceKeys) -> Iterator[Finding]:
         one = self.one
         keys = sorted(
             name
@@ -185,7 +189,7 @@ class IntegrationInspection:
             yield bad("master key", says, oracle.next_statements(one.crypto_user)[0])
         yield from hsm.presence(keys)
         if keys and one.cluster_id:
-            yield oracle.backup_finding(max(seen.values()), self.services.cluster.plane.backups(one.cluster_id))
+            yield oracle.backup_finding(max(seen.values()), self.services.aws.plane.backups(one.cluster_id))
         elif keys:
             yield warn("backup", f"hsmctl cannot see backups of {one.token}", "check them with the tools of its vendor")
 
@@ -201,7 +205,7 @@ class IntegrationInspection:
         return seen
 
 
-def _or_unread(what: str, findings: Callable[[], Iterable[IntegrationFinding]]) -> Iterator[IntegrationFinding]:
+def _or_unread(what: str, findings: Callable[[], Iterable[Finding]]) -> Iterator[Finding]:
     """The findings, up to an error, which becomes the last one."""
     try:
         yield from findings()

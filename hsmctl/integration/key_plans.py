@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import check_outputs
-from hsmctl.change.rules.plan import Action, Precondition, Step
+from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.integration.io.certificates import chain_for, read_certificates
 from hsmctl.integration.key_runners import REQUEST_FILE
 from hsmctl.integration.rules.finding import required
@@ -18,8 +18,12 @@ from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integrat
 from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
 from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
+from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas
-from hsmctl.key.io.certificate_fields import alternative_names, parse_subject
+from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.io.certificates import alternative_names, parse_subject
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName, choose
 
@@ -65,12 +69,12 @@ class KeyPlanner:
         for key in integration.keys:
             if key.identity not in self.hsm.listed:
                 says = f"create the {key.algorithm} key {key.label} in {integration.cluster_id or integration.token}"
-                yield Step(action=Action.MAKE_KEY, says=says, inputs={"key": key.label})
+                yield Step(action=KeyAction.MAKE_KEY, says=says, inputs={"key": key.label})
             if integration.product in CERTIFIED and not key.certificate:
                 yield self._certify(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
                 says = f"store the certificate of {key.label} on the token, instead of one with the same label and id"
-                yield Step(action=Action.STORE_CERTIFICATE, says=says, inputs={"key": key.label})
+                yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs={"key": key.label})
 
     def _named(self, integration: Integration, name: str) -> ServiceKey:
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
@@ -114,7 +118,7 @@ class KeyPlanner:
     def _pem(self, name: str, data: bytes) -> str:
         """Only the certificates of a file, which may hold a private key too."""
         try:
-            found = self.hsm.services.keys.formats.certificates(data)
+            found = KeyFormats().certificates(data)
         except UsageError as error:
             raise UsageError(f"{name}: {error.what}", error.why, error.hint) from error
         return "".join(ssl.DER_cert_to_PEM_cert(bytes(each.template["value"])) for each in found)
@@ -130,10 +134,10 @@ class KeyPlanner:
             path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
             check_outputs((Path(path), REQUEST_FILE))
             says = f"write a certificate signing request for {subject} and {key.label} to {path}"
-            return Step(action=Action.REQUEST_CERTIFICATE, says=says, inputs={**inputs, "path": path})
+            return Step(action=IntegrationAction.REQUEST_CERTIFICATE, says=says, inputs={**inputs, "path": path})
         signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"
         says = f"issue a certificate for {subject} and {key.label}, for {source.days} days, {signer}"
-        return Step(action=Action.ISSUE_CERTIFICATE, says=says, inputs=inputs | self._authority(integration))
+        return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs | self._authority(integration))
 
     def _authority(self, integration: Integration) -> dict[str, str]:
         """The inputs that name the CA, which is looked up now, before any key is created."""
@@ -145,10 +149,10 @@ class KeyPlanner:
                 "--ca-key", "it issues certificates for servers", "--server-name NAME, or --csr-out FOLDER"
             )
         replicas = find_replicas(services, "", source.ca_token) if source.ca_token else self.hsm.replicas
-        certificates, name = services.keys.certificates, KeyName.parse(source.ca_key)
+        certificates, name = services.use(KeyCertificates), KeyName.parse(source.ca_key)
         if source.ca_certificate:
             pem = self._pem("--ca-cert", source.ca_certificate)
-            certificates.of_key(replicas, name, certificates.formats.certificates(pem.encode()), seconds=SECONDS)
+            certificates.of_key(replicas, name, KeyFormats().certificates(pem.encode()), seconds=SECONDS)
         else:
             pem = certificates.certificate_of_key(replicas, name, seconds=SECONDS)
         return {"ca_key": source.ca_key, "ca_token": source.ca_token, "ca_certificate": pem}

@@ -9,13 +9,14 @@ from pathlib import Path
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.output_files import write_output
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action
+from hsmctl.change.rules.operation import StepResults
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.integration.rules.integration import Integration, ServiceKey
+from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
+from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.issuing import CertificateOrder
-from hsmctl.token.ports import Token
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import CLASS_NUMBERS, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
@@ -31,30 +32,36 @@ class ServiceKeyStep:
     integration: Integration
     inputs: Mapping[str, str]
 
-    def create(self) -> Found:
+    def create(self) -> StepResults:
         """Create the key, unless an interrupted run has."""
         if self._key.identity not in self.hsm.listed:
             self.hsm.generate(self._key)
         return {}
 
-    def request(self) -> Found:
+    def request(self) -> StepResults:
         """Write a certificate signing request on this machine."""
         path = Path(self.inputs["path"])
         write_output(path, REQUEST_FILE, self._request())
         return {f"{self._key.kind}_csr": str(path)}
 
-    def issue(self) -> Found:
+    def issue(self) -> StepResults:
         """Issue the certificate. The key of a CA is used as the crypto user of the context."""
+        from hsmctl.key.certificates import CertificateIssuer
+
         hsm, inputs, days = self.hsm, self.inputs, int(self.inputs["days"])
         if "ca_key" in inputs:
-            pem = hsm.services.keys.issuer.issue(
-                find_replicas(hsm.services, "", inputs["ca_token"]) if inputs["ca_token"] else hsm.replicas,
-                KeyName.parse(inputs["ca_key"]),
-                self._request(),
-                CertificateOrder(days=days),
-                ca_file=inputs["ca_certificate"].encode(),
-                seconds=SECONDS,
-            ).chain
+            pem = (
+                hsm.services.use(CertificateIssuer)
+                .issue(
+                    find_replicas(hsm.services, "", inputs["ca_token"]) if inputs["ca_token"] else hsm.replicas,
+                    KeyName.parse(inputs["ca_key"]),
+                    self._request(),
+                    CertificateOrder(days=days),
+                    ca_file=inputs["ca_certificate"].encode(),
+                    seconds=SECONDS,
+                )
+                .chain
+            )
         else:
             name = name_of(self._key)
             pem = hsm.certificates.self_signed(
@@ -62,7 +69,7 @@ class ServiceKeyStep:
             )
         return {f"{self._key.kind}.crt": pem.decode()}
 
-    def store(self) -> Found:
+    def store(self) -> StepResults:
         """Store the certificate and its issuers on the token."""
         store_certificates(self.hsm, self._key)
         return {}
@@ -80,17 +87,19 @@ class ServiceKeyStep:
         return Subject(self.inputs["subject"], self.integration.server_names)
 
 
-KEY_STEPS: Mapping[Action, Callable[[ServiceKeyStep], Found]] = {
-    Action.MAKE_KEY: ServiceKeyStep.create,
-    Action.REQUEST_CERTIFICATE: ServiceKeyStep.request,
-    Action.ISSUE_CERTIFICATE: ServiceKeyStep.issue,
-    Action.STORE_CERTIFICATE: ServiceKeyStep.store,
+KEY_STEPS: Mapping[str, Callable[[ServiceKeyStep], StepResults]] = {
+    KeyAction.MAKE_KEY: ServiceKeyStep.create,
+    IntegrationAction.REQUEST_CERTIFICATE: ServiceKeyStep.request,
+    IntegrationAction.ISSUE_CERTIFICATE: ServiceKeyStep.issue,
+    IntegrationAction.STORE_CERTIFICATE: ServiceKeyStep.store,
 }
 
 
 def store_certificates(hsm: ServiceKeys, key: ServiceKey) -> None:
     """SunPKCS11 shows a key only if exactly one certificate has its id, and looks for the issuers on the token too."""
-    own, *issuers = hsm.services.keys.formats.certificates(key.certificate.encode())
+    from hsmctl.key.io.key_files import KeyFormats
+
+    own, *issuers = KeyFormats().certificates(key.certificate.encode())
     with hsm.door.opened(hsm.replicas, SECONDS) as (_, token):
         for issuer in issuers:
             digest = sha256(bytes(issuer.template["value"])).digest()[:8]

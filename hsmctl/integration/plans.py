@@ -5,20 +5,22 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.integration.context import IntegrationContext
+from hsmctl.connection import Service
 from hsmctl.integration.host_fit import with_library, with_product
+from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.integration.key_plans import KeyPlanner
-from hsmctl.integration.ports import ServiceHost
 from hsmctl.integration.records import IntegrationRecords, records_on
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_differences import differences
 from hsmctl.integration.rules.file_parts import file_changes
 from hsmctl.integration.rules.files import parts_of
-from hsmctl.integration.rules.finding import IntegrationLevel, required, unread
+from hsmctl.integration.rules.finding import required, unread
 from hsmctl.integration.rules.foreign_files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts
 from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
 from hsmctl.integration.rules.host_checks import access_finding, limit_findings
@@ -33,6 +35,9 @@ from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, open_keys
 from hsmctl.integration.surroundings import Surroundings
 from hsmctl.integration.token_environment import configured_values, token_values
+
+if TYPE_CHECKING:
+    from hsmctl.integration.io.shell_host import ServiceHost
 
 _LIBP11_PIN = 32
 """The engine cuts a longer PIN, so every login would count as a wrong one."""
@@ -57,12 +62,8 @@ class PlannedIntegration:
     """The lines that change, by path, without secrets."""
 
 
-@dataclass(frozen=True, slots=True)
-class IntegrationPlans:
+class IntegrationPlans(Service):
     """Makes plans; nothing is changed."""
-
-    services: IntegrationContext
-    records: IntegrationRecords
 
     def apply(self, options: IntegrationOptions) -> PlannedIntegration:
         """Plan to make an integration, or to bring one to its record and these options.
@@ -73,22 +74,22 @@ class IntegrationPlans:
             Denied: hsmctl is not root on the host, or the PIN was refused.
         """
         check_options(options)
-        name = self.records.host_named(options.host)
-        with self.records.hosts.open(name) as host:
+        name = self.use(IntegrationRecords).host_named(options.host)
+        with self.use(ServiceHosts).open(name) as host:
             host.check_root()
             present = records_on(host, name)
             before = next((each for each in present if each.name == options.name), None)
             integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
             _check_alone(integration, present)
-            keys = KeyPlanner(open_keys(self.services, integration, options.password_file), options)
+            keys = KeyPlanner(open_keys(self.connection, integration, options.password_file), options)
             integration = keys.with_keys(_logged_in(integration, keys.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             return self._requests(change, keys) if options.certificates.csr_folder else self._set_up(change, keys, host)
 
     def remove(self, name: str, host_name: str) -> Plan:
         """Plan to take back everything that hsmctl wrote on the host. The HSM is not asked."""
-        one = self.records.find(name, host_name)
-        with self.records.hosts.open(one.host) as host:
+        one = self.use(IntegrationRecords).find(name, host_name)
+        with self.use(ServiceHosts).open(one.host) as host:
             host.check_root()
             service = host.service(one)
             change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
@@ -105,25 +106,25 @@ class IntegrationPlans:
         moved = bool(before is None or options.cluster or options.token)
         one, software = with_product(self._placed(one, options) if moved else one, host), host.software()
         if one.token and one.product is not Product.ORACLE:
-            names = (*one.token_variables, *configured_values(self.services, one))
+            names = (*one.token_variables, *configured_values(self.connection, one))
             one = replace(one, token_variables=tuple(dict.fromkeys(names)))
         one = replace(one, variables={}) if one.token else one
-        hsm_type = self.services.cluster.show(one.cluster_id).hsm_type if one.on_cloudhsm else ""
+        hsm_type = self.connection.account.cluster(one.cluster_id).hsm_type if one.on_cloudhsm else ""
         kept = before.library if before and before.on_cloudhsm == one.on_cloudhsm else None
         return with_library(one, choose_library(one, options.library or kept, software, hsm_type), software)
 
     def _placed(self, one: Integration, options: IntegrationOptions) -> Integration:
-        replica = find_replicas(self.services, options.cluster, options.token)[0]
-        entry = self.services.login_entry(replica)
+        replica = find_replicas(self.connection, options.cluster, options.token)[0]
+        entry = self.connection.login_entry(replica)
         token = entry.name if isinstance(entry, TokenEntry) else ""
-        if (replica.realm or token) == (one.cluster_id or one.token):
+        if (replica.cluster_id or token) == (one.cluster_id or one.token):
             return one
         user, module = options.crypto_user or entry.user, options.module
-        one = replace(one, cluster_id=replica.realm, token=token, crypto_user=user, module=module, token_slot=None)
+        one = replace(one, cluster_id=replica.cluster_id, token=token, crypto_user=user, module=module, token_slot=None)
         one = replace(one, token_variables=())
         if not isinstance(entry, TokenEntry):
             return replace(one, token_label=one.name, variables={"SOFTHSM2_CONF": f"{one.lab_folder}/softhsm2.conf"})
-        if replica.realm:
+        if replica.cluster_id:
             return one
         return replace(one, module=module or entry.module, token_slot=entry.slot)
 
@@ -137,20 +138,18 @@ class IntegrationPlans:
         service, one = host.service(change.integration), change.integration
         _check_service(one, service)
         one = one if change.before else replace(one, started=not service.processes)
-        values = token_values(self.services, host, one)
+        values = token_values(self.connection, host, one)
         check_text(one, values)
         one, beside, told = _beside_others(one, change.before, host)
         change = replace(change, integration=one, running=bool(service.processes))
         present = host.files.read(change.paths)
         files = file_changes(one.name, own_parts(change.before, present), parts_of(one, keys.hsm.pin, values), present)
         foreign = foreign_files(one, parts_of(one), change.before, present)
-        around = Surroundings(self.services, host, one)
+        around = Surroundings(self.connection, host, one)
         found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
         found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
-        needed = [
-            required(_REQUIREMENTS[each.what], [each]) for each in found if each.level is not IntegrationLevel.WARN
-        ]
-        warnings = [f"{each.says} ({each.fix})" for each in found if each.level is IntegrationLevel.WARN]
+        needed = [required(_REQUIREMENTS[each.what], [each]) for each in found if each.level is not FindingLevel.WARN]
+        warnings = [f"{each.says} ({each.fix})" for each in found if each.level is FindingLevel.WARN]
         plan = self._plan(
             f"{'update' if change.before else 'set up'} {one}: {one.product} with {one.library}",
             change,
@@ -169,12 +168,12 @@ class IntegrationPlans:
         preconditions: Iterable[Precondition],
         warnings: Iterable[str],
     ) -> Plan:
-        context = self.services.context
+        context = self.connection.context
         return Plan(
             title=title,
             region=context.region or "",
             account=context.account_id or "",
-            made_at=self.services.clock.now(),
+            made_at=self.connection.clock.now(),
             cluster_id=None,
             subject=f"integration-{change.integration.host}-{change.integration.name}",
             noun="integration",

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.findings import Finding
+from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
 from hsmctl.base.settings import ContextKind
-from hsmctl.host.cli_ports import ConsoleSession
+from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.integration.context import IntegrationContext
-from hsmctl.integration.rules.finding import IntegrationFinding, unread
+from hsmctl.integration.rules.finding import unread
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.token_environment import configured_values
 from hsmctl.key.certificates import KeyCertificates
-from hsmctl.key.list_and_generate import KeyService
-from hsmctl.token.ports import Login
+from hsmctl.key.keys import Keys
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attributes_for
@@ -30,11 +32,14 @@ from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Reading, Replica
 from hsmctl.token.token_opener import TokenOpener
 
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
 SECONDS = 60.0
 """Time limit of one request to the HSMs, with the login."""
 
 
-def find_replicas(services: IntegrationContext, cluster: str, token: str) -> tuple[Replica, ...]:
+def find_replicas(services: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """The HSMs of a cluster of the lab, or one token of the context.
 
     Raises:
@@ -42,29 +47,29 @@ def find_replicas(services: IntegrationContext, cluster: str, token: str) -> tup
         UsageError: several tokens do.
     """
     if services.context.kind is ContextKind.LAB and not token:
-        if hsms := services.replicas(services.cluster.only(cluster or None)):
+        if hsms := services.replicas(services.account.only(cluster or None)):
             return hsms
         raise Conflict("no HSM available", "the cluster has no HSM", "hsmctl hsm add")
     known = services.token_replicas()
-    cluster_id = services.cluster.only(cluster).cluster_id if cluster else ""
-    found = [each for each in known if cluster_id in ("", each.realm)]
+    cluster_id = services.account.only(cluster).cluster_id if cluster else ""
+    found = [each for each in known if cluster_id in ("", each.cluster_id)]
     # The contexts of two operators can have different names for the token of one cluster.
     found = [each for each in found if token in ("", each.name)] or (found if cluster else [])
     names = ", ".join(each.name for each in known)
     if not found:
         raise Conflict(f"no token {token or f'for {cluster}'}", f"the context has {names}", "hsmctl token list")
-    if len({each.realm or each.name for each in found}) > 1:
+    if len({each.cluster_id or each.name for each in found}) > 1:
         raise UsageError("which token?", f"the context has several unrelated tokens: {names}", "--on NAME")
     return (found[0],)
 
 
-def open_keys(services: IntegrationContext, integration: Integration, password_file: str) -> ServiceKeys:
+def open_keys(services: Connection, integration: Integration, password_file: str) -> ServiceKeys:
     """The keys of an integration. The password of another crypto user than the context's is in the file, or typed."""
     replicas = find_replicas(services, integration.cluster_id, integration.token)
     return ServiceKeys(services, replicas, login_of(services, replicas[0], integration.crypto_user, password_file))
 
 
-def planned_keys(services: IntegrationContext, change: IntegrationChange) -> ServiceKeys:
+def planned_keys(services: Connection, change: IntegrationChange) -> ServiceKeys:
     """The keys of a step, after a login: a resumed operation reads the context and the password anew.
 
     Raises:
@@ -81,9 +86,9 @@ def planned_keys(services: IntegrationContext, change: IntegrationChange) -> Ser
     return hsm
 
 
-def login_of(services: IntegrationContext, replica: Replica, user: str, password_file: str) -> Login:
+def login_of(services: Connection, replica: Replica, user: str, password_file: str) -> Login:
     """The login of a crypto user; raises UsageError if it would certainly be refused."""
-    own, prompt = services.login_entry(replica).user, f"password of {user}"
+    own, prompt = services.login_entry(replica).user, Prompt(PromptKind.PASSWORD, user)
     if user == own:
         return services.login(replica)
     if not own:
@@ -105,7 +110,7 @@ def name_of(key: ServiceKey) -> KeyName:
 class ServiceKeys:
     """The keys of one crypto user in one cluster or token."""
 
-    services: IntegrationContext
+    services: Connection
     replicas: tuple[Replica, ...]
     login: Login
 
@@ -117,17 +122,17 @@ class ServiceKeys:
     @property
     def door(self) -> TokenOpener:
         """Opens the token as this user."""
-        return replace(self.services.keys.door, login=lambda _: self.login)
+        return self._as_user.token_opener
 
     @property
     def certificates(self) -> KeyCertificates:
         """Makes requests and certificates as this user."""
-        return replace(self.services.keys.certificates, door=self.door)
+        return self._as_user.use(KeyCertificates)
 
     @cached_property
     def readings(self) -> Sequence[Reading]:
         """What each replica lists, read once; raises the first error if none could be read."""
-        readings = list(self._service.sync().readings(self.replicas, seconds=SECONDS / 2))
+        readings = list(self._as_user.use(ReplicaChecks).readings(self.replicas, seconds=SECONDS / 2))
         if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
             raise first.error
         return readings
@@ -148,13 +153,13 @@ class ServiceKeys:
         attributes["private"]["sensitive"] = True
         size = key.algorithm[len(kind) + 1 :]
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
-        self._service.generate(self.replicas, spec, seconds=SECONDS)
+        self._as_user.use(Keys).generate(self.replicas, spec, seconds=SECONDS)
 
-    def presence(self, identities: Sequence[Identity]) -> Iterator[IntegrationFinding]:
+    def presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Whether the keys are on every HSM. Of a cluster that is reached as one token, only cloudhsm-cli knows."""
         yield from (presence_finding(identity, self.readings) for identity in identities)
         first = self.replicas[0]
-        if identities and first.realm and any(entry.name == first.name for entry in self.services.context.tokens):
+        if identities and first.cluster_id and any(entry.name == first.name for entry in self.services.context.tokens):
             try:
                 yield from self._coverage(identities)
             except HsmctlError as error:
@@ -165,26 +170,25 @@ class ServiceKeys:
         with self._session() as (session, _):
             return {key.kind: session.reference_pem(_only(key, _reported(session, key.identity))) for key in keys}
 
-    def _coverage(self, identities: Sequence[Identity]) -> list[IntegrationFinding]:
-        active = len(self.services.cluster.show(self.replicas[0].realm).active_hsms)
+    def _coverage(self, identities: Sequence[Identity]) -> list[Finding]:
+        active = len(self.services.account.cluster(self.replicas[0].cluster_id).active_hsms)
         with self._session() as (session, connected):
             return [coverage_finding(each, _reported(session, each), connected, active) for each in identities]
 
     @contextmanager
-    def _session(self) -> Iterator[tuple[ConsoleSession, int]]:
+    def _session(self) -> Iterator[tuple[CliSession, int]]:
         """A session of cloudhsm-cli, and the number of HSMs that it is connected to."""
-        with self.services.console.open(self.replicas[0].realm) as console:
+        with self.services.console.open(self.replicas[0].cluster_id) as console:
             connected = len(console.hsms())
             with console.login(self.login, Role.CRYPTO_USER) as session:
                 yield session, connected
 
     @property
-    def _service(self) -> KeyService:
-        key, login = self.services.key, self.door.login
-        return replace(key, login=login, sync=lambda: replace(key.sync(), login=login))
+    def _as_user(self) -> Connection:
+        return self.services.as_user(self.login)
 
 
-def _reported(session: ConsoleSession, identity: Identity) -> Sequence[ReportedKey]:
+def _reported(session: CliSession, identity: Identity) -> Sequence[ReportedKey]:
     by_id = {"id": f"0x{identity.key_id.hex()}"} if identity.key_id else {}
     return session.keys({"label": text(identity.label), "class": identity.object_class, **by_id})[0]
 

@@ -4,30 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
+from hsmctl.access.client_setup import ClientSetups
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
+from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import shell_word
-from hsmctl.integration.context import IntegrationContext
-from hsmctl.integration.ports import ServiceHost
+from hsmctl.connection import Connection
 from hsmctl.integration.rules import oracle
-from hsmctl.integration.rules.finding import IntegrationFinding, IntegrationLevel, bad, ok, unread
+from hsmctl.integration.rules.finding import bad, ok, unread
 from hsmctl.integration.rules.host import HostFile, version_of
 from hsmctl.integration.rules.host_checks import selinux_findings
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.key_checks import cluster_finding
 from hsmctl.integration.rules.libraries import NEEDS
 
+if TYPE_CHECKING:
+    from hsmctl.integration.io.shell_host import ServiceHost
+
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
     """The cluster, the CloudHSM client and the product around one integration."""
 
-    services: IntegrationContext
+    services: Connection
     host: ServiceHost
     integration: Integration
 
-    def findings(self) -> Iterator[IntegrationFinding]:
+    def findings(self) -> Iterator[Finding]:
         """Everything that is checked."""
         try:
             yield from self._cluster()
@@ -39,27 +44,27 @@ class Surroundings:
     def needed_files(self) -> list[str]:
         """The files that every worker reads when it loads the library."""
         one, files = self.integration, [self.integration.module]
-        for component in self.services.client.clients.look(one.host).components if one.on_cloudhsm else ():
+        for component in self.services.clients.look(one.host).components if one.on_cloudhsm else ():
             entry = component.configuration and component.configuration.of(one.cluster_id)
             if entry and component.name == NEEDS[one.library].component:
                 files += filter(None, (component.path, entry.ca_file, entry.client_certificate, entry.client_key))
         return files
 
-    def _cluster(self) -> Iterator[IntegrationFinding]:
+    def _cluster(self) -> Iterator[Finding]:
         one = self.integration
         if not one.cluster_id:
             return
-        cluster, component = self.services.cluster.show(one.cluster_id), NEEDS[one.library].component
+        cluster, component = self.services.account.cluster(one.cluster_id), NEEDS[one.library].component
         yield cluster_finding(cluster)
         if not one.on_cloudhsm:
             return
         yield from selinux_findings(one, self.host.software())
-        ((_, outcome),) = self.services.client.check(cluster, [one.host], seconds=30.0)
+        ((_, outcome),) = self.services.use(ClientSetups).check(cluster, [one.host], seconds=30.0)
         if isinstance(outcome, Failed):
             raise outcome.error
         found = {each.what: each for each in outcome.value if each.component == component}
         wrong = [
-            IntegrationFinding("client", IntegrationLevel(each.level), f"{component}: {what}: {each.says}", each.fix)
+            Finding("client", FindingLevel(each.level), f"{component}: {what}: {each.says}", each.fix)
             for what, each in found.items()
             if each.fix
         ]
@@ -70,7 +75,7 @@ class Surroundings:
             wrong.append(bad("client", "Oracle needs Client SDK 5.6 or later", "update the CloudHSM client"))
         yield from wrong or [ok("client", f"{component} is configured for {cluster.cluster_id}")]
 
-    def _oracle(self) -> Iterator[IntegrationFinding]:
+    def _oracle(self) -> Iterator[Finding]:
         one, files, sqlnet = self.integration, self.host.files, oracle.sqlnet_file(self.integration)
         yield oracle.release_finding(one.home, files.find(f"{one.home}/lib", "libclntsh.so.*"))
         yield oracle.folder_finding(one, files.find(oracle.LIBRARY_FOLDER, "*"))

@@ -2,32 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict
-from hsmctl.change.ports import Journal
-from hsmctl.token.ports import Token
+from hsmctl.connection import Service
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.benchmarks import BENCHES, Bench, together
 from hsmctl.token.rules.mechanism import Speed, TokenFacts
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import is_software
-from hsmctl.token.token_opener import TokenOpener
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyBench:
+class KeyBench(Service):
     """Measures tokens."""
-
-    door: TokenOpener
-    journal: Journal
-    guard: Callable[[], str | None]
 
     def facts(self, replicas: Sequence[Replica], seconds: float) -> TokenFacts:
         """Describe the token."""
-        return self.door.look(replicas, seconds, lambda _, token: token.objects.describe())
+        return self.connection.token_opener.look(replicas, seconds, lambda _, token: token.objects.describe())
 
     def choose(self, facts: TokenFacts, names: Sequence[str]) -> tuple[Bench, ...]:
         """The benchmarks with these names, or all that the token supports.
@@ -60,15 +53,21 @@ class KeyBench:
             DeviceError: The token refused.
         """
         asked = {"benches": [each.name for each in benches], "processes": processes, "threads": threads}
-        self.journal.append("key-bench", {**asked, "on": [each.name for each in replicas], "break_glass": self.guard()})
+        self.journal.append(
+            "key-bench",
+            {**asked, "on": [each.name for each in replicas], "break_glass": self.connection.check_may_write()},
+        )
         whole = patience + seconds * len(benches)
         with ExitStack() as stack:
-            replica, first = stack.enter_context(self.door.opened(replicas, whole))
+            replica, first = stack.enter_context(self.connection.token_opener.opened(replicas, whole))
             if processes > 1 and is_software(first.objects.describe()):
                 raise Conflict(
                     "cannot run the benchmark", "SoftHSM supports only one process for each folder", "use --threads N"
                 )
-            opened = [stack.enter_context(self.door.opened([replica], whole))[1] for _ in range(processes - 1)]
+            opened = [
+                stack.enter_context(self.connection.token_opener.opened([replica], whole))[1]
+                for _ in range(processes - 1)
+            ]
             pool = stack.enter_context(ThreadPoolExecutor(processes))
             for bench in benches:
                 yield bench, _measured(pool, [first, *opened], bench, seconds, threads)

@@ -8,14 +8,18 @@ from datetime import datetime
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import PemBlock
-from hsmctl.base.ports import Clock
+from hsmctl.connection import Service
+from hsmctl.key.io.issuing import CheckedRequest
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import KeyPairs, named_alike
-from hsmctl.token.ports import CertificateMaker, KeyFormats, Token
+from hsmctl.key.rules.issuing import CertificateOrder, IssuedCertificate
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import TokenOpener, find_one
+from hsmctl.token.token_opener import find_one
 
 _UNREADABLE = CertificateFacts(
     subject="(unreadable)", issuer="", serial="", not_before="", not_after="", authority=False, sha256=""
@@ -32,15 +36,8 @@ class StoredCertificate:
     """Whether the token holds a private key with the same id, and its public key is not known to be another."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyCertificates:
+class KeyCertificates(Service):
     """Makes X.509 objects with keys on a token."""
-
-    door: TokenOpener
-    formats: KeyFormats
-    maker: CertificateMaker
-    pairs: KeyPairs
-    clock: Clock
 
     def request(
         self, replicas: Sequence[Replica], name: KeyName, subject: Subject, digest: str, *, seconds: float
@@ -50,12 +47,15 @@ class KeyCertificates:
         Raises:
             Conflict: The name matches no private key, or its public key is not on the token.
         """
+        from hsmctl.key.io.certificates import CertificateMaker
 
         def work(replica: Replica, token: Token) -> bytes:
             private, public = self._pair(replica, token, name)
-            return self.maker.request(public, subject, self.pairs.signer(token, private), digest)
+            return self.use(CertificateMaker).request(
+                public, subject, self.use(KeyPairs).signer(token, private), digest
+            )
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def self_signed(
         self,
@@ -73,12 +73,15 @@ class KeyCertificates:
         Raises:
             Conflict: As in `request`.
         """
+        from hsmctl.key.io.certificates import CertificateMaker
 
         def work(replica: Replica, token: Token) -> bytes:
             private, public = self._pair(replica, token, name)
-            return self.maker.self_signed(public, subject, self.pairs.signer(token, private), digest, days, ca=ca)
+            return self.use(CertificateMaker).self_signed(
+                public, subject, self.use(KeyPairs).signer(token, private), digest, days, ca=ca
+            )
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def issued(
         self,
@@ -98,18 +101,19 @@ class KeyCertificates:
             Conflict: As in `request`; or the CA certificate belongs to another key or would be rejected by CloudHSM, or
                 the CSR's signature is invalid. The key was not used.
         """
+        from hsmctl.key.io.certificates import CertificateMaker
 
         def work(replica: Replica, token: Token) -> str:
             private, public = self._pair(replica, token, name)
-            sign = self.pairs.signer(token, private)
+            sign = self.use(KeyPairs).signer(token, private)
 
             def announced(data: bytes, algorithm: str, digest: str) -> bytes:
                 before(private)
                 return sign(data, algorithm, digest)
 
-            return self.maker.issued(public, csr, anchor, announced)
+            return self.use(CertificateMaker).issued(public, csr, anchor, announced)
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def public(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
         """A private key and its public key, PEM.
@@ -117,8 +121,12 @@ class KeyCertificates:
         Raises:
             Conflict: As in `request`.
         """
-        private, public = self.door.look(replicas, seconds, lambda replica, token: self._pair(replica, token, name))
-        return private, self.formats.encoded(public, "pem")
+        from hsmctl.key.io.key_files import KeyFormats
+
+        private, public = self.connection.token_opener.look(
+            replicas, seconds, lambda replica, token: self._pair(replica, token, name)
+        )
+        return private, KeyFormats().encoded(public, "pem")
 
     def of_key(
         self, replicas: Sequence[Replica], name: KeyName, certificates: Sequence[Imported], *, seconds: float
@@ -133,7 +141,7 @@ class KeyCertificates:
             key = find_one(token, name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name)
             return key, self.own_certificate(token, key, certificates)
 
-        return self.door.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, look)
 
     def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
         """The certificate for a key; after a renewal, the one that has begun and expires last.
@@ -141,7 +149,7 @@ class KeyCertificates:
         Raises:
             Conflict: Every certificate belongs to another key.
         """
-        public = self.pairs.own(token, key, [each.public_key for each in certificates])
+        public = self.use(KeyPairs).own(token, key, [each.public_key for each in certificates])
         if not public:
             why = f"its public key is not that of {key.identity}"
             raise Conflict(f"cannot use the certificate {certificates[0].says}", why, "name the certificate's own key")
@@ -153,11 +161,13 @@ class KeyCertificates:
         Raises:
             Conflict: There is none.
         """
+        from hsmctl.key.io.key_files import KeyFormats
+
         found = [each for each in named_alike(token, key) if each.identity.object_class is ObjectClass.CERTIFICATE]
         if not found:
             why = f"{replica.name} holds 0 with its id or label"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, "--ca-cert FILE")
-        return [self.formats.certificates(token.objects.values(each).get("value", b""))[0] for each in found]
+        return [KeyFormats().certificates(token.objects.values(each).get("value", b""))[0] for each in found]
 
     def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
         """The current certificate of a private key on its token, PEM.
@@ -171,7 +181,7 @@ class KeyCertificates:
             found = self.own_certificate(token, private, self.stored_for(replica, token, private))
             return PemBlock("CERTIFICATE", bytes(found.template["value"])).pem.decode()
 
-        return self.door.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, look)
 
     def held(self, replicas: Sequence[Replica], *, seconds: float) -> tuple[str, tuple[StoredCertificate, ...]]:
         """The replica that answered, and its certificates."""
@@ -179,23 +189,61 @@ class KeyCertificates:
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
             return replica.name, tuple(self._stored(token, key) for key in token.objects.find({"class": 1}))
 
-        return self.door.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, look)
 
     def _stored(self, token: Token, key: Key) -> StoredCertificate:
+        from hsmctl.key.io.certificates import CertificateMaker
+
         der, key_id = token.objects.values(key).get("value", b""), key.identity.key_id
         try:
-            facts = self.maker.facts(der)
+            facts = self.use(CertificateMaker).facts(der)
         except UsageError:
             return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
         privates = token.objects.find({"class": 3, "id": key_id}) if key_id else ()
-        agrees = any(self.pairs.known(token, each) in (b"", self.maker.public_key(der)) for each in privates)
+        agrees = any(
+            self.use(KeyPairs).known(token, each) in (b"", self.use(CertificateMaker).public_key(der))
+            for each in privates
+        )
         return StoredCertificate(key=key, facts=facts, has_private=agrees)
 
     def _validity(self, certificate: Imported) -> tuple[bool, str]:
-        facts = self.maker.facts(bytes(certificate.template["value"]))
+        from hsmctl.key.io.certificates import CertificateMaker
+
+        facts = self.use(CertificateMaker).facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
     def _pair(self, replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
         """A private key and its public key, DER."""
         private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-        return private, self.pairs.public(token, private)
+        return private, self.use(KeyPairs).public(token, private)
+
+
+class CertificateIssuer(Service):
+    """A CA on a token. No certificate is returned before the journal has it."""
+
+    def issue(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        csr: bytes,
+        order: CertificateOrder,
+        *,
+        ca_file: bytes = b"",
+        seconds: float,
+    ) -> IssuedCertificate:
+        """Sign a request with the named key. `ca_file` holds the CA's certificate or chain; by default the token does.
+
+        Raises:
+            UsageError: A file holds something else, or a name is missing.
+            Conflict: The request is not valid, or the CA's certificate is another key's or does not permit it.
+        """
+        request, certificates = CheckedRequest(csr, order), self.use(KeyCertificates)
+        given = KeyFormats().certificates(ca_file) if ca_file else []
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+            key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            own = certificates.own_certificate(token, key, given or certificates.stored_for(replica, token, key))
+            chain = [bytes(each.template["value"]) for each in (own, *given)]
+            issued = request.issue(chain, self.use(KeyPairs).signer(token, key), self.clock.now())
+        fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.profile, "names": issued.names}
+        self.journal.append("certificate-issued", {**fields, "certificate": issued.facts})
+        return issued

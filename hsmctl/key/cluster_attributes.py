@@ -7,9 +7,10 @@ complete when cloudhsm-cli reports the new value without differences between HSM
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.alarm import alarm, time_limit_error
@@ -18,25 +19,24 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Precondition, Step
-from hsmctl.host.cli_hosts import ConsoleService
-from hsmctl.host.cli_ports import KeySession
+from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
-from hsmctl.token.ports import Login, Value
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text
+from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyAttributes:
+STEP_SECONDS = 60.0
+"""Time limit of one step of a change, unless the command has its own."""
+
+
+class KeyAttributes(Service):
     """Changes attributes with cloudhsm-cli."""
-
-    console: Callable[[], ConsoleService]
-    login: Callable[[Replica], Login]
-    seconds: float
-    """The time limit of one session of cloudhsm-cli."""
 
     def add_references(
         self, replica: Replica, steps: tuple[Step, ...]
@@ -48,7 +48,9 @@ class KeyAttributes:
                 found = [_key_of_step(session, step) for step in steps]
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
-        told = Precondition(what=f"cloudhsm-cli can change attributes on {replica.realm}", holds=True, why=f"on {host}")
+        told = Precondition(
+            what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {host}"
+        )
         own = (_can_be_changed(key, each) for key, each in zip(keys, found, strict=True))
         referred = (
             replace(step, inputs={**step.inputs, "reference": each.reference})
@@ -72,12 +74,12 @@ class KeyAttributes:
                 raise Partial(what, "not every HSM has the new value", "hsmctl sync check --via login")
 
     @contextmanager
-    def _session(self, replica: Replica) -> Iterator[tuple[str, KeySession]]:
+    def _session(self, replica: Replica) -> Iterator[tuple[str, CliSession]]:
         """Log in as the owner of the keys on the first client host that answers; also return the host's name."""
-        login = self.login(replica)
+        login = self.connection.login(replica)
         with (
-            alarm(self.seconds, time_limit_error),
-            self.console().open(replica.realm) as console,
+            alarm((self.connection.time_limit or STEP_SECONDS), time_limit_error),
+            self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
             yield console.host, session
@@ -99,7 +101,7 @@ def _cli_value(name: str, value: Value) -> str:
         ) from error
 
 
-def _key_of_step(session: KeySession, step: Step) -> ReportedKey:
+def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
     """The key that a step changes. Of keys that nothing distinguishes, any can get a new label.
 
     Raises:
@@ -125,7 +127,7 @@ def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
     return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest() == material.digest
 
 
-def _reported(session: KeySession, identity: Identity) -> list[ReportedKey]:
+def _reported(session: CliSession, identity: Identity) -> list[ReportedKey]:
     """The keys with this class, id and label."""
     wanted = {"class": identity.object_class.value}
     if identity.key_id:
@@ -139,24 +141,24 @@ def _reported(session: KeySession, identity: Identity) -> list[ReportedKey]:
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
     """Whether every HSM has the key, and its owner can change it without approvals."""
-    holds, why, way_out = True, "", ""
+    holds, why, fix = True, "", ""
     if reported.coverage != FULL:
-        holds, why, way_out = False, f"its coverage is {reported.coverage}", "hsmctl sync check --via login"
+        holds, why, fix = False, f"its coverage is {reported.coverage}", "hsmctl sync check --via login"
     elif reported.manage_quorum != 0:
-        why, way_out = "changing it needs approvals", "cloudhsm-cli key set-attribute with --approval, on a client"
+        why, fix = "changing it needs approvals", "cloudhsm-cli key set-attribute with --approval, on a client"
         holds = False
     what = f"{uri_of(key.identity)} can be changed by its owner"
-    return Precondition(what=what, holds=holds, grade=Grade.REPORTED, why=why, way_out=way_out)
+    return Precondition(what=what, holds=holds, grade=Grade.REPORTED, why=why, fix=fix)
 
 
 def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]) -> Precondition:
     """The failed precondition if cloudhsm-cli cannot be used, with the commands to type instead."""
     commands = [_command(step) for step in steps[:3]] + (["…"] if len(steps) > 3 else [])
     return Precondition(
-        what=f"cloudhsm-cli can change attributes on {replica.realm}",
+        what=f"cloudhsm-cli can change attributes on {replica.cluster_id}",
         holds=False,
         why=f"CloudHSM's PKCS#11 library cannot change attributes, and {error.what}: {error.why}",
-        way_out="on a client host: " + "; ".join(commands),
+        fix="on a client host: " + "; ".join(commands),
     )
 
 

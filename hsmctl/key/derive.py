@@ -5,12 +5,11 @@ Each request uses only the named key, once.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import DeviceError, UsageError
-from hsmctl.change.ports import Journal
+from hsmctl.connection import Service
 from hsmctl.key.import_export import check_name_is_free
 from hsmctl.key.new_keys import narrowed
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
@@ -18,27 +17,20 @@ from hsmctl.key.use_errors import explained_use
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Peer
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.mechanism import Mechanism
-from hsmctl.token.rules.missing_mechanisms import DERIVES
-from hsmctl.token.token_opener import TokenOpener, explain_unsupported, find_one
+from hsmctl.token.rules.mechanism import DERIVES, Mechanism
+from hsmctl.token.token_opener import explain_unsupported, find_one
 
 if TYPE_CHECKING:
-    from hsmctl.token.ports import Token
+    from hsmctl.token.io.agent_tokens import Token
     from hsmctl.token.rules.key import Key
     from hsmctl.token.rules.replica import Replica
-
 
 _KEPT = frozenset({"CKR_KEY_FUNCTION_NOT_PERMITTED", "CKR_ATTRIBUTE_SENSITIVE", "CKR_TEMPLATE_INCONSISTENT"})
 """Return values of tokens that do not reveal a derived secret."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyDerive:
+class KeyDerive(Service):
     """Derives secrets."""
-
-    door: TokenOpener
-    journal: Journal
-    guard: Callable[[], str | None]
 
     def agree(self, replicas: Sequence[Replica], name: KeyName, peer: Peer, *, seconds: float) -> bytes:
         """The ECDH secret shared with the other party, as a value, without a key derivation function.
@@ -58,7 +50,7 @@ class KeyDerive:
             with explained_use(token, "derive", key, how):
                 return token.uses.agree(key, how, peer.size)
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def expand(self, replicas: Sequence[Replica], name: KeyName, how: Mechanism, size: int, *, seconds: float) -> bytes:
         """Derive `size` bytes from a secret key by HKDF, as a value.
@@ -83,7 +75,7 @@ class KeyDerive:
                     ckr=error.ckr,
                 ) from error
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def key(
         self,
@@ -104,7 +96,7 @@ class KeyDerive:
         """
         number = next(number for number, each in KINDS.items() if each is kind)
         template = {"key_type": number, "bits": bits, **import_attributes(kind, ObjectClass.SECRET, wanted)}
-        break_glass = self.guard()
+        break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, ObjectClass.SECRET)
@@ -114,4 +106,4 @@ class KeyDerive:
             with explain_unsupported(token, f"{replica.name} does not support HKDF", [how.name], DERIVES):
                 return narrowed(token, token.uses.derive(key, how, template), template)
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import chain
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import text_of
-from hsmctl.key.io.public_operations import rsa_encrypted
+from hsmctl.connection import Service
+from hsmctl.key.io.public_keys import rsa_encrypted
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
 from hsmctl.key.use_errors import explained_use, wrong_input
 from hsmctl.token.rules.algorithms import (
@@ -29,24 +29,20 @@ from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism
 from hsmctl.token.rules.rsa_padding import hash_size, oaep_message
-from hsmctl.token.token_opener import TokenOpener, find_one
+from hsmctl.token.token_opener import find_one
 
 if TYPE_CHECKING:
-    from hsmctl.token.ports import Token
+    from hsmctl.token.io.agent_tokens import Token
     from hsmctl.token.rules.key import Key
     from hsmctl.token.rules.replica import Replica
-
 
 _ENCRYPTS = (ObjectClass.SECRET, ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 _DECRYPTS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 _PKCS1_PADDING = 11
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyEncryption:
+class KeyEncryption(Service):
     """Encrypts and decrypts data."""
-
-    door: TokenOpener
 
     def encrypt(
         self, replicas: Sequence[Replica], name: KeyName, parts: Iterable[bytes], how: CipherOptions, *, seconds: float
@@ -56,7 +52,7 @@ class KeyEncryption:
         Raises:
             UsageError: The key has another type, or the data is too long for an algorithm that cannot divide it.
         """
-        with self.door.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _ENCRYPTS, replica.name)
             check_key_type(key, how.algorithm)
             if key.key_type == "RSA":
@@ -78,7 +74,7 @@ class KeyEncryption:
             Conflict: The data cannot be ciphertext of this algorithm.
             DeviceError: It does not decrypt with this key and these options.
         """
-        with self.door.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _DECRYPTS, replica.name)
             check_key_type(key, how.algorithm)
             parts = _binary(parts)
@@ -150,8 +146,8 @@ def _modulus_size(key: Key) -> int:
 def _whole(parts: Iterable[bytes], how: CipherOptions, most: int) -> bytes:
     data = at_most(parts, most)
     if len(data) > most:
-        way_out = "encrypt the file outside with a data key and wrap that key, or use aes-cbc or aes-ctr with a MAC"
-        raise UsageError("the data is too long", f"{how.algorithm} takes at most {most:,} bytes with this key", way_out)
+        fix = "encrypt the file outside with a data key and wrap that key, or use aes-cbc or aes-ctr with a MAC"
+        raise UsageError("the data is too long", f"{how.algorithm} takes at most {most:,} bytes with this key", fix)
     return data
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from hsmctl.base.errors import DeviceError
-from hsmctl.token.ports import Token
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec
-from hsmctl.token.rules.missing_mechanisms import GENERATES, MAKES, explain_missing
+from hsmctl.token.rules.mechanism import GENERATES, MAKES, explain_missing
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported
 

@@ -3,35 +3,29 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.base.pem import binary_of
-from hsmctl.change.ports import Journal
+from hsmctl.connection import Service
 from hsmctl.key.import_errors import explain_unsupported_type, missing_attributes_error
 from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.new_keys import narrowed
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
-from hsmctl.key.transport_keys import (
-    KeyTransport,
-    aes_key_wrap,
-    by_token_name,
-    parse_wrapped_file,
-    wrapped_file,
-)
+from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
 from hsmctl.key.use_errors import explained_use
-from hsmctl.token.ports import KeyFormats, Token, Value
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
-from hsmctl.token.rules.key_data import Imported
+from hsmctl.token.rules.key_data import Imported, Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
-from hsmctl.token.token_opener import TokenOpener, find_one
+from hsmctl.token.token_opener import find_one
 
 _logger = logging.getLogger(__name__)
 _NO_PLAINTEXT = frozenset(
@@ -50,16 +44,8 @@ _WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
 _UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyMove:
+class KeyMove(Service):
     """Moves single keys between files and a token."""
-
-    door: TokenOpener
-    journal: Journal
-    formats: KeyFormats
-    pairs: KeyPairs
-    transport: KeyTransport
-    guard: Callable[[], str | None]
 
     def import_object(
         self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
@@ -72,12 +58,12 @@ class KeyMove:
             DeviceError: The token refused.
         """
         template = import_template(imported, wanted)
-        break_glass = self.guard()
+        break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, imported.object_class)
             self._check_same_pair(replica, token, imported, wanted)
-            self.transport.delete_leftovers(replica, token)
+            self.use(KeyTransport).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with self._public_half(replica, token, imported, wanted):
@@ -85,7 +71,7 @@ class KeyMove:
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
             return made
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def public(self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float) -> tuple[Key, bytes]:
         """Export a public key or certificate in a file format.
@@ -93,6 +79,7 @@ class KeyMove:
         Raises:
             UsageError: The object is secret, or does not exist in this format.
         """
+        from hsmctl.key.io.key_files import KeyFormats
 
         def look(replica: Replica, token: Token) -> tuple[Key, bytes]:
             classes = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
@@ -102,10 +89,10 @@ class KeyMove:
                     f"cannot export {key.identity}", "secret keys can only be exported wrapped", "hsmctl key wrap"
                 )
             if key.identity.object_class is ObjectClass.PRIVATE:
-                return key, self.formats.encoded(self.pairs.public(token, key), encoding)
-            return key, self.formats.public(key, token.objects.values(key), encoding)
+                return key, KeyFormats().encoded(self.use(KeyPairs).public(token, key), encoding)
+            return key, KeyFormats().public(key, token.objects.values(key), encoding)
 
-        return self.door.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, look)
 
     def wrap(
         self, replicas: Sequence[Replica], name: KeyName, by: KeyName, mechanism: Mechanism, *, seconds: float
@@ -115,7 +102,7 @@ class KeyMove:
         Raises:
             DeviceError: The token does not allow the key to be wrapped, or not with this key.
         """
-        break_glass = self.guard()
+        break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, _UNWRAPS, replica.name)
@@ -130,7 +117,7 @@ class KeyMove:
             with explained_use(token, "wrap", wrapping, how):
                 return wrapped_file(how, token.uses.wrap(wrapping, key, how))
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def unwrap(
         self,
@@ -153,7 +140,7 @@ class KeyMove:
         secret = kind in (KeyKind.AES, KeyKind.GENERIC)
         object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
         uses = import_attributes(kind, object_class, wanted)
-        break_glass = self.guard()
+        break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, object_class)
@@ -172,14 +159,14 @@ class KeyMove:
                 raise missing_attributes_error(replica, kind, error) from error
             return narrowed(token, made, template)
 
-        return self.door.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, work)
 
     def _check_same_pair(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
         """Refuse an id that would join a key or certificate to the parts of another key pair."""
         if not imported.public_key or not wanted.key_id or wanted.allow_duplicate:
             return
         for key in token.objects.find({"id": wanted.key_id}):
-            if self.pairs.shown(token, key) not in (b"", imported.public_key):
+            if self.use(KeyPairs).shown(token, key) not in (b"", imported.public_key):
                 why = f"{replica.name} has the {key.identity.object_class} {key.identity} with it"
                 raise Conflict(
                     f"id {wanted.key_id.hex()} is taken",
@@ -191,7 +178,9 @@ class KeyMove:
     def _public_half(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> Iterator[None]:
         """Create the public key of a private one that does not show it, and delete it if the private one is refused."""
         beside = token.objects.find({"class": 2, "id": wanted.key_id}) if imported.public else ()
-        if imported.public is None or any(self.pairs.shown(token, key) == imported.public_key for key in beside):
+        if imported.public is None or any(
+            self.use(KeyPairs).shown(token, key) == imported.public_key for key in beside
+        ):
             yield
             return
         made = self._created(replica, token, imported.public, public_template(imported.public, wanted))
@@ -213,15 +202,17 @@ class KeyMove:
 
     def _unsealed(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
         """Wrap the key here with a temporary key pair of the token, and unwrap it there."""
+        from hsmctl.key.io.key_files import KeyFormats
+
         facts = token.objects.describe()
         wrap, hash_name = aes_key_wrap(facts), oaep_hash(facts)
         kept = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
-        with self.transport.temporary(replica, token) as name:
-            values = self.transport.create_key_pair(token, name)
-            sealed, data = self.formats.seal(
+        with self.use(KeyTransport).temporary(replica, token) as name:
+            values = self.use(KeyTransport).create_key_pair(token, name)
+            sealed, data = KeyFormats().seal(
                 values["modulus"], values["public_exponent"], hash_name, imported.wrapped_form
             )
-            between = self.transport.unwrap_aes_key(token, sealed, hash_name, name)
+            between = self.use(KeyTransport).unwrap_aes_key(token, sealed, hash_name, name)
             return narrowed(token, token.uses.unwrap(between, data, wrap, kept), kept)
 
 

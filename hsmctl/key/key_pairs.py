@@ -8,21 +8,18 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
-from hsmctl.token.ports import CertificateMaker, KeyFormats, Sign, Token
+from hsmctl.connection import Service
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_data import Sign
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyPairs:
+class KeyPairs(Service):
     """Joins private keys, public keys and certificates by value. Public keys are DER."""
-
-    formats: KeyFormats
-    maker: CertificateMaker
 
     def known(self, token: Token, key: Key) -> bytes:
         """The public key of an object as far as it is known without using a key; else empty."""
@@ -62,22 +59,26 @@ class KeyPairs:
 
     def shown(self, token: Token, key: Key) -> bytes:
         """The public key in an object's own values; empty if they have none."""
+        from hsmctl.key.io.certificates import CertificateMaker
+        from hsmctl.key.io.key_files import KeyFormats
+
         values = token.objects.values(key)
         if key.identity.object_class is ObjectClass.CERTIFICATE:
-            return self.maker.public_key(values.get("value", b""))
+            return self.use(CertificateMaker).public_key(values.get("value", b""))
         try:
-            return self.formats.public(key, values, "der")
+            return KeyFormats().public(key, values, "der")
         except UsageError:
             return b""
 
     def signer(self, token: Token, private: Key) -> Sign:
         """The function that signs with a key, in the format for X.509."""
+        from hsmctl.key.io.key_files import KeyFormats
 
         def sign(data: bytes, algorithm: str, digest: str) -> bytes:
             how = signing_method(private, algorithm, digest or "sha256")
             given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
             made = token.uses.use("sign", private, how.mechanism, given).data
-            return self.formats.der_signature(made) if how.algorithm == "ecdsa" else made
+            return KeyFormats().der_signature(made) if how.algorithm == "ecdsa" else made
 
         return sign
 
@@ -85,11 +86,16 @@ class KeyPairs:
         return list(dict.fromkeys(filter(None, (self.shown(token, each) for each in keys))))
 
     def _proved(self, token: Token, private: Key, candidates: Sequence[bytes]) -> bytes:
+        from hsmctl.key.io.certificates import CertificateMaker
+
         if not any(candidates):
             return b""
         data = b"hsmctl key pair test " + secrets.token_bytes(32)
         signature = self.signer(token, private)(data, "", "sha256")
-        return next((each for each in candidates if each and self.maker.signed_by(each, data, signature)), b"")
+        return next(
+            (each for each in candidates if each and self.use(CertificateMaker).signed_by(each, data, signature)),
+            b"",
+        )
 
 
 def named_alike(token: Token, key: Key) -> list[Key]:

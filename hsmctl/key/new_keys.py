@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
-from hsmctl.token.ports import Token
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeySpec
 
 

@@ -2,37 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict
-from hsmctl.change.rules.operation import Found
+from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.uses import Uses
-from hsmctl.token.ports import Token
+from hsmctl.connection import Service
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import TokenOpener, exact_identity, permanent_identity
+from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _HINT = "resume it with the context and configuration with which it was started, or abandon it"
 
 
-def token_uses(step: Step, _: Found) -> Uses:
+def token_uses(step: Step, _: StepResults) -> Uses:
     """The tokens of a step, whose entries in the context must stay the same: clones have the same serial number."""
     return Uses(tokens=tuple(step.inputs.get(end, "") for end in ("on", "from", "to")))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlannedTokens:
+class PlannedTokens(Service):
     """Finds the tokens of steps again. `end` is the input that has the token's name: `on`, `from` or `to`."""
-
-    door: TokenOpener
-    place: Callable[[str, str | None], Replica]
-    """The replica with this name, in this cluster if one is given."""
 
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
         """The inputs by which a step recognizes this token and its user."""
-        user = self.door.login(replica).user
+        user = self.connection.login(replica).user
         return {end: replica.name, f"{end}_token": exact_identity(replica, token), f"{end}_user": user}
 
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
@@ -41,8 +36,8 @@ class PlannedTokens:
         Raises:
             Conflict: The context has no such replica, or logs in as another user, who has other keys.
         """
-        replica = self.place(inputs[end], cluster_id or None)
-        user = self.door.login(replica).user
+        replica = self.connection.replica(inputs[end], cluster_id or None)
+        user = self.connection.login(replica).user
         if (planned := inputs.get(f"{end}_user", user)) != user:
             why = f"the plan was made as {planned or 'no user'}, the context has {user or 'no user'}"
             raise Conflict(f"{replica.name} has another user now", why, _HINT)
@@ -57,7 +52,7 @@ class PlannedTokens:
         Raises:
             Conflict: As in `replica`, or the name means another token.
         """
-        with self.door.opened([self.replica(inputs, cluster_id, end)], seconds) as (replica, token):
+        with self.connection.token_opener.opened([self.replica(inputs, cluster_id, end)], seconds) as (replica, token):
             # Plans of earlier versions have the permanent identity, or only the name.
             for name, identity in ((f"{end}_token", exact_identity), ("place", permanent_identity)):
                 if name in inputs and (now := identity(replica, token)) != inputs[name]:

@@ -12,25 +12,20 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import binary_of
-from hsmctl.key.io.public_operations import verified
+from hsmctl.connection import Service
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.public_keys import verified
 from hsmctl.key.key_pairs import KeyPairs
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.use_errors import explained_use
-from hsmctl.token.ports import KeyFormats
-from hsmctl.token.rules.algorithms import (
-    BLOCK,
-    ORDER_BYTES,
-    Signing,
-    at_most,
-    signature_input,
-)
+from hsmctl.token.rules.algorithms import BLOCK, ORDER_BYTES, Signing, at_most, signature_input
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
-from hsmctl.token.token_opener import TokenOpener, find_one
+from hsmctl.token.token_opener import find_one
 
 if TYPE_CHECKING:
-    from hsmctl.token.ports import Token
+    from hsmctl.token.io.agent_tokens import Token
     from hsmctl.token.rules.key import Key
     from hsmctl.token.rules.replica import Replica
 
@@ -52,13 +47,8 @@ class Signature:
     signature: bytes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyUse:
+class KeyUse(Service):
     """Makes and verifies signatures and MACs."""
-
-    door: TokenOpener
-    formats: KeyFormats
-    pairs: KeyPairs
 
     def sign(
         self,
@@ -76,7 +66,7 @@ class KeyUse:
             UsageError: The key does not support the algorithm or an option.
             DeviceError: The token refused.
         """
-        with self.door.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, options.signers, replica.name)
             how = options.method(key)
             given = _token_input(token, how, parts, options)
@@ -85,7 +75,7 @@ class KeyUse:
                     signature = token.uses.use("sign", key, how.mechanism, given).data
                 else:
                     signature = token.uses.mac(key, how.mechanism, given)
-        signature = self.formats.der_signature(signature) if options.der else signature
+        signature = KeyFormats().der_signature(signature) if options.der else signature
         return Signature(key=key, replica=replica.name, algorithm=how.algorithm, hash=how.hash, signature=signature)
 
     def why_invalid(
@@ -100,7 +90,7 @@ class KeyUse:
     ) -> str | None:
         """Why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid."""
         signature = binary_of(signature)
-        with self.door.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _VERIFIES, replica.name)
             how = options.method(key)
             given = _token_input(token, how, parts, options)
@@ -122,7 +112,7 @@ class KeyUse:
 
     def _is_valid(self, token: Token, key: Key, how: Signing, given: bytes | Iterator[bytes], signature: bytes) -> bool:
         if key.identity.object_class is ObjectClass.PRIVATE and isinstance(given, bytes):
-            return verified(self.pairs.public(token, key), how, given, signature)
+            return verified(self.use(KeyPairs).public(token, key), how, given, signature)
         with explained_use(token, "verify", key, how.mechanism):
             if isinstance(given, bytes):
                 return token.uses.verify(key, how.mechanism, given, signature)
@@ -134,7 +124,7 @@ class KeyUse:
         if how.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
             return signature
         try:
-            return self.formats.raw_signature(signature, size)
+            return KeyFormats().raw_signature(signature, size)
         except UsageError:
             if der and len(signature) == 2 * size and not signature.startswith(b"\x30"):
                 raise

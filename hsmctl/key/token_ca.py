@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hsmctl.change.ports import Journal
+from hsmctl.change.storage import Journal
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName

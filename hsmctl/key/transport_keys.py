@@ -9,16 +9,18 @@ deleted at the start of the next copy or import on their token.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 
 from hsmctl.base.errors import Conflict, DeviceError
-from hsmctl.change.ports import Journal
+from hsmctl.connection import Service
+from hsmctl.key.io.claims import claim
 from hsmctl.key.new_keys import narrowed
-from hsmctl.token.ports import Token, Value
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
+from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, TokenFacts
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import TransportName
@@ -30,21 +32,14 @@ _KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRA
 _GONE = frozenset(f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY"))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyTransport:
+class KeyTransport(Service):
     """Creates and deletes transport keys."""
-
-    journal: Journal
-    claim: Callable[[bytes], AbstractContextManager[bool]]
-    """Claims the keys with this id while the context lasts; yields False if a running command has claimed them."""
-    user: Callable[[Replica], str]
-    """The user who logs in; the users of a cluster do not see each other's keys."""
 
     def delete_leftovers(self, replica: Replica, token: Token) -> int:
         """Delete the transport keys that ended runs left on this token; return the number of objects."""
         deleted = 0
         for name in self._left(replica, token):
-            with self.claim(name.key_id) as abandoned:
+            with claim(self.connection.settings.state_folder / "locks", name.key_id) as abandoned:
                 try:
                     deleted += self.end(replica, token, name) if abandoned else 0
                 except DeviceError as error:
@@ -55,7 +50,7 @@ class KeyTransport:
     def reserved(self) -> Iterator[TransportName]:
         """A new name, whose keys no other command of this machine deletes while the context lasts."""
         name = TransportName.fresh()
-        with self.claim(name.key_id):
+        with claim(self.connection.settings.state_folder / "locks", name.key_id):
             try:
                 yield name
             except DeviceError as error:
@@ -65,7 +60,7 @@ class KeyTransport:
 
     def begin(self, replica: Replica, token: Token, name: TransportName) -> None:
         """Write a reserved name to the journal, before any object has it."""
-        user = {"user": self.user(replica)} if replica.realm else {}
+        user = {"user": self.connection.login(replica).user} if replica.cluster_id else {}
         self._record("transport-made", replica, name, place=exact_identity(replica, token), **user)
 
     def end(self, replica: Replica, token: Token, name: TransportName) -> int:
@@ -132,7 +127,7 @@ class KeyTransport:
         made: dict[str, TransportName] = {}
         for record in self.journal.records():
             if record.get("kind") == "transport-made":
-                if record["place"] in places and record.get("user") in (None, self.user(replica)):
+                if record["place"] in places and record.get("user") in (None, self.connection.login(replica).user):
                     made[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))
             elif record.get("kind") == "transport-gone":
                 made.pop(str(record["id"]), None)
@@ -177,8 +172,8 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     if own and facts.offers(own):
         return replace(mechanism, name=own)
     if mechanism.name == "AES_GCM" and not facts.offers("AES_GCM", "wrap"):
-        way_out = "--algorithm aes-kwp"
-        raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", "it supports AES-GCM only for data", way_out)
+        fix = "--algorithm aes-kwp"
+        raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", "it supports AES-GCM only for data", fix)
     return mechanism
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from hsmctl.base.errors import DeviceError
-from hsmctl.token.ports import Token
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts

@@ -6,7 +6,7 @@ that key with RSA-OAEP, which is the format that KMS calls RSA_AES_KEY_WRAP.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -14,21 +14,22 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Runner
-from hsmctl.change.ports import Journal
-from hsmctl.change.rules.operation import Found, OperationFailed
-from hsmctl.change.rules.plan import Action, Effect, Plan, Step
+from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.connection import Service
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
-from hsmctl.key.services import KeyServices
-from hsmctl.key.transport_keys import aes_key_wrap
-from hsmctl.kms.key_plans import KEY_ID, KmsKeyPlans, check_state, key_id_of, wait_step
-from hsmctl.kms.ports import ImportParameters, KmsKeys
+from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
+from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
+from hsmctl.kms.keys import KEY_ID, KmsKeys, check_state, key_id_of, wait_step
+from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, key_usage
 from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
-from hsmctl.kms.store_steps import repeat
-from hsmctl.token.ports import Token, Value
+from hsmctl.kms.stores import repeat
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
@@ -60,16 +61,8 @@ class ImportSource:
         return f"{'RSAES_OAEP' if secret else 'RSA_AES_KEY_WRAP'}_SHA_{self.hash.removeprefix('sha')}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KmsImport:
+class KmsImport(Service):
     """Plans and runs imports."""
-
-    journal: Journal
-    keys: KmsKeys
-    plans: KmsKeyPlans
-    tokens: Callable[[], KeyServices]
-    place: Callable[[str, str | None], Replica]
-    """The replica with this name, in this cluster if one is given."""
 
     def source(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> ImportSource:
         """The secret or private key of this name; raises Conflict if there is none that KMS can import."""
@@ -81,14 +74,14 @@ class KmsImport:
             public, inputs = self._public(token, key), self._planned.inputs(replica, token)
             return ImportSource(replica=replica, key=key, hash=hash_name, public=public, token=inputs)
 
-        return self.tokens().door.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, look)
 
     def into_new(self, source: ImportSource, new: NewKmsKey, purpose: str | None, expires: datetime | None) -> Plan:
         """Create a KMS key and import the key into it."""
         key, replica = source.key, source.replica
-        description = new.description or f"{key.identity} of {replica.realm or replica.name}"
+        description = new.description or f"{key.identity} of {replica.cluster_id or replica.name}"
         new = replace(new, spec=key_spec(key), usage=key_usage(key, purpose), description=description)
-        steps = (*self.plans.creation_steps(new), *_import_steps(source, expires, {}))
+        steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, {}))
         return self._plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
 
     def into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
@@ -104,45 +97,49 @@ class KmsImport:
         steps = _import_steps(source, expires, {KEY_ID: target.arn})
         return self._plan(source, target.name, target.key_id, steps, expires)
 
-    def runners(self) -> Mapping[Action, Runner]:
+    def runners(self) -> Mapping[str, Runner]:
         """The runner of each action; KMS accepts the same material again."""
         return {
-            Action.IMPORT_KMS_KEY: Runner(self._import, repeat, uses=token_uses),
-            Action.CHECK_KMS_KEY: Runner(self._check),
+            KmsAction.IMPORT_KMS_KEY: Runner(self._import, repeat, uses=token_uses),
+            KmsAction.CHECK_KMS_KEY: Runner(self._check),
         }
 
     @property
     def _planned(self) -> PlannedTokens:
-        return PlannedTokens(door=self.tokens().door, place=self.place)
+        return self.use(PlannedTokens)
 
     def _plan(
         self, source: ImportSource, name: str, subject: str, steps: tuple[Step, ...], expires: datetime | None
     ) -> Plan:
-        drafts, key = self.plans.drafts, source.key
-        check_expiry(expires, drafts.clock.now())
+        key = source.key
+        check_expiry(expires, self.clock.now())
         title, warnings = f"import {key.identity} into {name}", tuple(_warnings(key, expires))
-        return drafts.plan(title, None, steps, (can_be_wrapped(key),), subject=subject, warnings=warnings)
+        return self.connection.plan(
+            "kms", title, None, steps, (can_be_wrapped(key),), subject=subject, warnings=warnings
+        )
 
     def _public(self, token: Token, key: Key) -> bytes:
         """An RSA private key shows its public key; for EC it is the only public key with the same id and label."""
+        from hsmctl.key.io.key_files import KeyFormats
+
         halves = [each for each in _same_name(token, key) if each.identity.object_class is ObjectClass.PUBLIC]
         shows = {"RSA": [key], "EC": halves}.get(key.key_type, [])
-        return self.tokens().formats.public(shows[0], token.objects.values(shows[0]), "der") if len(shows) == 1 else b""
+        return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der") if len(shows) == 1 else b""
 
-    def _import(self, step: Step, found: Found) -> Wait[Found]:
+    def _import(self, step: Step, found: StepResults) -> Wait[StepResults]:
         key_id, inputs = key_id_of(step, found), step.inputs
-        parameters = self.keys.import_parameters(key_id, inputs["algorithm"])
+        parameters = self.use(AwsKmsKeys).import_parameters(key_id, inputs["algorithm"])
         yield f"wrapping the key on {inputs['on']}"
         with self._planned.opened(inputs, inputs["realm"], _SECONDS) as (at, token):
             wrapped = self._wrapped(at, token, _unchanged(token, key_of_inputs(inputs)), parameters, inputs["hash"])
         expires = datetime.fromisoformat(inputs["expires"]) if inputs["expires"] else None
-        self.keys.import_material(key_id, parameters.token, wrapped, expires)
+        self.use(AwsKmsKeys).import_material(key_id, parameters.token, wrapped, expires)
         self.journal.append(IMPORT_RECORD, {**key_inputs(key_of_inputs(inputs)), KEY_ID: key_id.rpartition("/")[2]})
         return {"expires": instant(expires) if expires else "never"}
 
     def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:
         """The wrapped key; the temporary keys on the token are deleted, also after an interrupted run."""
-        transport, oaep = self.tokens().move.transport, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
+        transport, oaep = self.use(KeyTransport), Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
         transport.delete_leftovers(at, token)
         with transport.temporary(at, token) as name:
             numbers = {"modulus": kms.modulus, "public_exponent": kms.exponent}
@@ -152,10 +149,10 @@ class KmsImport:
             between, padded = transport.create_aes_key(token, name), aes_key_wrap(token.objects.describe())
             return token.uses.wrap(public, between, oaep).data + token.uses.wrap(between, key, padded).data
 
-    def _check(self, step: Step, found: Found) -> Wait[Found]:
+    def _check(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield from ()
         key_id = key_id_of(step, found)
-        if self.keys.public_key(key_id).hex() != step.inputs["public"]:
+        if self.use(AwsKmsKeys).public_key(key_id).hex() != step.inputs["public"]:
             why = "its public key is not the one that the token has under the same label and id"
             raise OperationFailed(f"KMS key {key_id}", why, f"hsmctl kms key disable {key_id}; hsmctl key lint")
         return {"public_key": "the same in KMS and on the token"}
@@ -165,13 +162,13 @@ def _import_steps(source: ImportSource, expires: datetime | None, target: Mappin
     at = source.replica
     how = {"algorithm": source.algorithm, "hash": source.hash, "expires": expires.isoformat() if expires else ""}
     wrap = Step(
-        action=Action.IMPORT_KMS_KEY,
+        action=KmsAction.IMPORT_KMS_KEY,
         says=f"wrap {source.key.identity} on {at.name} ({source.algorithm}) and import it",
-        inputs={**target, **key_inputs(source.key), **how, **source.token, "realm": at.realm or ""},
+        inputs={**target, **key_inputs(source.key), **how, **source.token, "realm": at.cluster_id or ""},
         permissions=("kms:GetParametersForImport", "kms:ImportKeyMaterial"),
     )
     check = Step(
-        action=Action.CHECK_KMS_KEY,
+        action=KmsAction.CHECK_KMS_KEY,
         says="check that KMS has the same public key",
         effect=Effect.WAIT,
         inputs={**target, "public": source.public.hex()},

@@ -3,33 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from hsmctl.access.admin_login import Admins
-from hsmctl.aws.metric_values import KeyStore
-from hsmctl.aws.ports import CallerIdentity
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.host.change_preconditions import AdminAccess
-from hsmctl.kms.ports import KmsKeys
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
+from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference
-from hsmctl.kms.rules.key_list import (
-    Backing,
-    KmsKeyList,
-    compared,
-    imported_entry,
-    store_entry,
-    unmatched_entry,
-)
+from hsmctl.kms.rules.key_list import Backing, KmsKeyList, compared, imported_entry, store_entry, unmatched_entry
 from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
-from hsmctl.status.ports import CloudTrail
-from hsmctl.token.rules.kms_label import is_kms_label
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
+from hsmctl.token.rules.key import is_kms_label
 
 _SECONDS = 600.0
 """Time limit for describing all keys, unless the command has a shorter one."""
@@ -38,16 +30,8 @@ _NAMED = 3
 """How many keys a message names."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KmsKeyReader:
+class KmsKeyReader(Service):
     """Reads KMS keys; none is used."""
-
-    clock: Clock
-    identity: CallerIdentity
-    keys: KmsKeys
-    checks: StoreChecks
-    trail: CloudTrail
-    admins: Callable[[], Admins]
 
     def find(self, name: str) -> KmsKey:
         """The key with this id, ARN or alias.
@@ -56,19 +40,25 @@ class KmsKeyReader:
             Conflict: there is none.
         """
         reference = key_reference(name)
-        key = self.keys.describe(reference)
+        key = self.use(AwsKmsKeys).describe(reference)
         if key is None:
-            why = f"this account has none in {self.checks.plane.region}"
+            why = f"this account has none in {self.plane.region}"
             raise Conflict(f"no KMS key {reference}", why, "hsmctl kms key list")
         return replace(key, aliases=(reference,)) if reference.startswith("alias/") else key
 
     def all(self) -> tuple[Sequence[KmsKey], Mapping[str, HsmctlError]]:
         """The account's own keys by name, and the errors of those that cannot be read. KMS has no filter for them."""
         aliases: dict[str, tuple[str, ...]] = {}
-        for alias, key_id in sorted(self.keys.aliases().items()):
+        for alias, key_id in sorted(self.use(AwsKmsKeys).aliases().items()):
             aliases[key_id] = (*aliases.get(key_id, ()), alias)
-        ids = [key_id for key_id in self.keys.ids() if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")]
-        found = dict(each(ids, self.keys.describe, clock=self.clock, deadline=self.clock.monotonic() + _SECONDS))
+        ids = [
+            key_id
+            for key_id in self.use(AwsKmsKeys).ids()
+            if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")
+        ]
+        found = dict(
+            each(ids, self.use(AwsKmsKeys).describe, clock=self.clock, deadline=self.clock.monotonic() + _SECONDS)
+        )
         read = (one.value for one in found.values() if isinstance(one, Ok) and one.value)
         keys = sorted((replace(key, aliases=aliases.get(key.key_id, ())) for key in read), key=lambda key: key.name)
         return keys, {key_id: one.error for key_id, one in found.items() if isinstance(one, Failed)}
@@ -90,7 +80,7 @@ class KmsKeyReader:
         references, gap = self._backing_keys(store, access)
         entries = [compared(entry, references, whole=not gap) for entry in listed.entries]
         others = sorted(references.keys() - {entry.arn for entry in entries})
-        here = f":kms:{self.checks.plane.region}:{self.identity.caller().account}:"
+        here = f":kms:{self.plane.region}:{self.account.caller().account}:"
         entries += [unmatched_entry(arn, references[arn], store.name, self._whose(arn, store, here)) for arn in others]
         return KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [gap])))
 
@@ -107,7 +97,7 @@ class KmsKeyReader:
     def last_use(self, key: KmsKey) -> Outcome[LastUse]:
         """The last use as KMS recorded it."""
         try:
-            return Ok(self.keys.last_use(key.key_id))
+            return Ok(self.use(AwsKmsKeys).last_use(key.key_id))
         except HsmctlError as error:
             return Failed(error)
 
@@ -118,7 +108,7 @@ class KmsKeyReader:
         found = KmsKeyUsage(key=key, last_use=use, since=None, callers=(), unknown=unknown)
         since = max(since, now - _HISTORY)
         try:
-            read = self.trail.of_kms(since, now)
+            read = self.use(AwsCloudTrail).of_kms(since, now)
         except (Denied, Unreachable) as error:
             return replace(found, unknown=(*unknown, f"callers: {error}"))
         if read.cut:
@@ -129,10 +119,10 @@ class KmsKeyReader:
 
     def _backing_keys(self, store: KeyStore, access: AdminAccess) -> tuple[Mapping[str, str], str]:
         """The references of the cluster's backing keys by label, and why they may not be all."""
-        cluster = self.checks.cluster(store)
+        cluster = self.use(StoreChecks).cluster(store)
         if cluster is None:
             return {}, f"{store.cluster_id} was deleted"
-        with self.admins().logged_in(access) as (console, session):
+        with self.use(Admins).logged_in(access) as (console, session):
             (keys, total), connected = session.keys(), len(console.hsms())
         gaps = {
             f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < len(cluster.active_hsms),
@@ -147,7 +137,7 @@ class KmsKeyReader:
         if here not in arn:
             return Backing.ELSEWHERE
         try:
-            key = self.keys.describe(arn)
+            key = self.use(AwsKmsKeys).describe(arn)
         except HsmctlError:
             return Backing.UNKNOWN
         if key is None:

@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.aws.metric_values import KeyStore
-from hsmctl.aws.ports import ControlPlane, KeyStores
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.ports import ClusterPlacement
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.safety_checks import newest_ready
-from hsmctl.host.cli_hosts import ConsoleService
+from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.kms.ports import StoreNetwork
+from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.kms.rules import preflight
 from hsmctl.kms.rules.preflight import KmsUserFacts, StoreFacts
 from hsmctl.kms.rules.store import choose_store, store_command
@@ -28,21 +27,12 @@ _SECONDS = 45.0
 """Time limit for the facts of one cluster."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoreChecks:
+class StoreChecks(Service):
     """Reads key stores and the facts of their clusters."""
-
-    clock: Clock
-    plane: ControlPlane
-    stores: KeyStores
-    placement: ClusterPlacement
-    network: StoreNetwork
-    console: ConsoleService
-    customer_ca: Path | None
 
     def find(self, name: str | None, cluster_id: str | None = None) -> KeyStore:
         """The key store with this name or id, of this cluster, or the only one; raises Conflict otherwise."""
-        store = choose_store(self.stores.all(), cluster_id if name is None else name)
+        store = choose_store(self.use(AwsKeyStores).all(), cluster_id if name is None else name)
         if cluster_id not in (None, store.cluster_id):
             why = f"it uses {store.cluster_id}, not {cluster_id}"
             raise Conflict(f"key store {store.name}", why, "leave out --cluster; repair moves it with --to-cluster")
@@ -56,9 +46,9 @@ class StoreChecks:
     def facts(self, cluster: Cluster, host: str | None) -> StoreFacts:
         """Ask EC2 and a client host at the same time; a source that fails does not hide the others."""
         sources: dict[str, Callable[[], Any]] = {
-            "subnets": lambda: self.placement.subnets(list(cluster.subnets.values())),
-            "public_subnets": lambda: self.network.public_subnets(cluster),
-            "group": lambda: self.network.group(cluster),
+            "subnets": lambda: self.use(AwsClusterPlacement).subnets(list(cluster.subnets.values())),
+            "public_subnets": lambda: self.use(AwsStoreNetwork).public_subnets(cluster),
+            "group": lambda: self.use(AwsStoreNetwork).group(cluster),
             "users": lambda: self._users(cluster, host),
         }
         end = self.clock.monotonic() + _SECONDS
@@ -81,7 +71,7 @@ class StoreChecks:
 
     def of_new_store(self, facts: StoreFacts) -> tuple[Precondition, ...]:
         """What account and kmsuser must allow for a new key store."""
-        account = preflight.account_requirements(facts.cluster, self.stores.all(), self.plane.clusters())
+        account = preflight.account_requirements(facts.cluster, self.use(AwsKeyStores).all(), self.plane.clusters())
         return (*account, preflight.user_suits(facts))
 
     def trust_anchor(self, cluster: Cluster, path: str) -> tuple[str, Precondition]:
@@ -90,9 +80,9 @@ class StoreChecks:
 
         fits = Precondition(what="the trust anchor issued the cluster's certificate", holds=True, grade=Grade.PROVED)
         try:
-            return read_trust_anchor(Path(path) if path else self.customer_ca, cluster), fits
+            return read_trust_anchor(Path(path) if path else self.context.customer_ca, cluster), fits
         except (Conflict, UsageError) as error:
-            return "", replace(fits, holds=False, why=str(error), way_out=error.hint)
+            return "", replace(fits, holds=False, why=str(error), fix=error.hint)
 
     def needs_other_cluster(self, store: KeyStore, why: str) -> Precondition:
         """The unmet requirement of a usable cluster, with the commands that restore its newest backup."""
@@ -103,11 +93,11 @@ class StoreChecks:
             problem=f"KMS cannot use {store.cluster_id}",
             holds=False,
             why=why if backup else f"{why}; this region has no READY backup of it",
-            way_out=f"{restore}; hsmctl hsm add NEW --count 2; {store_command('repair', store)} --to-cluster NEW",
+            fix=f"{restore}; hsmctl hsm add NEW --count 2; {store_command('repair', store)} --to-cluster NEW",
         )
 
     def _users(self, cluster: Cluster, host: str | None) -> KmsUserFacts:
-        with self.console.open(cluster.cluster_id, host) as console:
+        with self.connection.console.open(cluster.cluster_id, host) as console:
             configured = console.configuration().of(cluster.cluster_id)
             return KmsUserFacts(
                 user=next((user for user in console.users() if user.name == KMS_USER), None),

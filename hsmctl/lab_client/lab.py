@@ -6,21 +6,23 @@ stopped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator
 from datetime import timedelta
 from typing import assert_never
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.scale import emptiest_zones
-from hsmctl.lab_client.ports import CloneUser, LabClone, LabControl, LabFaults, LabOptions, LabStatus
-from hsmctl.lab_client.scenario import ScenarioService
-from hsmctl.lab_client.tools import LabServices
+from hsmctl.connection import Connection, Service
+from hsmctl.initialization.initialization import Initializations
+from hsmctl.initialization.playbook import AllClusterSteps
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.scenario import Scenarios
+from hsmctl.lab_client.values import CloneUser, LabClone, LabOptions, LabStatus
 
 _PATIENCE = timedelta(seconds=5)
 """How long a step may take before it is reported, and before the HSMs and faults are checked."""
@@ -31,15 +33,8 @@ _KEPT_BY = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm
 """The fault that keeps an HSM in a state, so that it never becomes ACTIVE."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LabService:
+class LabRunner(Service):
     """The lab of this machine, or of HSMCTL_LAB_HOME."""
-
-    clock: Clock
-    control: LabControl
-    faults: LabFaults
-    connect: Callable[[], LabServices]
-    """The services for the lab's context, which exists only after the lab has started."""
 
     def up(self, options: LabOptions, *, empty: bool = False) -> Iterator[str]:
         """Start the lab and create an ACTIVE cluster with `options.hsms` HSMs; yields a line for each step.
@@ -51,37 +46,37 @@ class LabService:
                 becoming ACTIVE.
             Unreachable: the process of an HSM is not running.
         """
-        status = self.control.start(options)
+        status = self.use(LabProgram).start(options)
         yield f"lab at {status.endpoint_url}"
         for node in status.nodes:
             if node.quarantined:
                 yield f"{node.hsm_id} has {counted(node.quarantined, 'unfinished object')} in quarantine"
         if empty:
             return
-        tools = self.connect()
+        tools = self.connection.lab_connection()
         while (cluster := self._cluster(tools)) is None or not self._complete(cluster, options):
             yield from self._next(tools, cluster, status, options)
         if len(cluster.hsms) == 1:
             yield from self._seed(cluster, options.seed_keys)
         self._check_nodes(_NOT_UP)
-        self.control.equip(cluster.cluster_id)
+        self.use(LabProgram).equip(cluster.cluster_id)
         yield f"{cluster.cluster_id} is ACTIVE with {len(cluster.active_hsms)} HSMs"
 
     def status(self) -> LabStatus:
         """The current state of the lab; changes nothing."""
-        return self.control.status()
+        return self.use(LabProgram).status()
 
     def down(self) -> None:
         """Stop every process of the lab and keep its state."""
-        self.control.stop()
+        self.use(LabProgram).stop()
 
     def reset(self) -> None:
         """Stop the lab and delete its folder."""
-        self.control.reset()
+        self.use(LabProgram).reset()
 
     def logs(self) -> Iterator[str]:
         """The lab's log, line by line."""
-        return self.control.logs()
+        return self.use(LabProgram).logs()
 
     def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
         """A copy of the lab's keys for another program.
@@ -89,35 +84,35 @@ class LabService:
         Raises:
             Conflict: the lab is not running, or the folder is not empty.
         """
-        return self.control.clone_for(name, folder, user)
+        return self.use(LabProgram).clone_for(name, folder, user)
 
-    def scenarios(self) -> ScenarioService:
+    def scenarios(self) -> Scenarios:
         """The service that runs scenarios on this lab.
 
         Raises:
             Conflict: the lab does not exist.
         """
-        return ScenarioService(clock=self.clock, control=self.control, faults=self.faults, tools=self.connect())
+        return self.connection.lab_connection().use(Scenarios)
 
-    def _cluster(self, tools: LabServices) -> Cluster | None:
-        clusters = tools.cluster.list()
+    def _cluster(self, tools: Connection) -> Cluster | None:
+        clusters = tools.account.clusters()
         return clusters[0] if clusters else None
 
     def _complete(self, cluster: Cluster, options: LabOptions) -> bool:
         return cluster.state is ClusterState.ACTIVE and len(cluster.active_hsms) >= options.hsms
 
     def _next(
-        self, tools: LabServices, cluster: Cluster | None, status: LabStatus, options: LabOptions
+        self, tools: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions
     ) -> Iterator[str]:
         """Do the next missing step."""
         if cluster is None:
             yield from self._apply(tools, self._plan_create(tools, status, options))
         elif cluster.state is ClusterState.UNINITIALIZED and not cluster.hsms:
-            yield from self._apply(tools, tools.cluster.plan_add_hsms(cluster, emptiest_zones(cluster, 1)))
+            yield from self._apply(tools, tools.use(ClusterSteps).plan_add_hsms(cluster, emptiest_zones(cluster, 1)))
         elif cluster.state is ClusterState.UNINITIALIZED and cluster.certificates.csr:
-            yield from self._apply(tools, tools.ceremony.plan(cluster, {"ca": "context"}, {}))
+            yield from self._apply(tools, tools.use(Initializations).plan(cluster, {"ca": "context"}, {}))
         elif cluster.state is ClusterState.INITIALIZED:
-            self.control.activate(cluster.cluster_id)
+            self.use(LabProgram).activate(cluster.cluster_id)
             yield "activated"
         elif cluster.state is ClusterState.ACTIVE:
             yield from self._grow(tools, cluster, options)
@@ -132,13 +127,13 @@ class LabService:
         self._check_nodes(_ENDED)
         self._check_faults(cluster)
 
-    def _plan_create(self, tools: LabServices, status: LabStatus, options: LabOptions) -> Plan:
+    def _plan_create(self, tools: Connection, status: LabStatus, options: LabOptions) -> Plan:
         subnets = sorted((status.subnets or {}).items())[: options.zones]
-        return tools.cluster.plan_create(
+        return tools.use(ClusterSteps).plan_create(
             [subnet for _, subnet in subnets], hsm_type=options.hsm_type, mode="FIPS", tags={"Name": "lab"}
         )
 
-    def _grow(self, tools: LabServices, cluster: Cluster, options: LabOptions) -> Iterator[str]:
+    def _grow(self, tools: Connection, cluster: Cluster, options: LabOptions) -> Iterator[str]:
         """Create the seed keys on the first HSM, then add the others; wait for HSMs that are being created."""
         missing = options.hsms - len(cluster.hsms)
         if missing <= 0:
@@ -148,7 +143,7 @@ class LabService:
             yield from self._seed(cluster, options.seed_keys)
         # The lab can create HSMs in parallel; for AWS that is UNCONFIRMED, so it is used for the lab only.
         yield from self._apply(
-            tools, tools.cluster.plan_add_hsms(cluster, emptiest_zones(cluster, missing), together=True)
+            tools, tools.use(ClusterSteps).plan_add_hsms(cluster, emptiest_zones(cluster, missing), together=True)
         )
 
     def _check_nodes(self, states: Collection[str]) -> None:
@@ -157,7 +152,7 @@ class LabService:
         Raises:
             Unreachable: at least one is.
         """
-        broken = [node for node in self.control.status().nodes if node.state in states]
+        broken = [node for node in self.use(LabProgram).status().nodes if node.state in states]
         if broken:
             why = ", ".join(f"{node.hsm_id} is {' '.join((node.state, *node.faults))}" for node in broken)
             faulty = any(node.faults for node in broken)
@@ -174,7 +169,7 @@ class LabService:
             if hsm.creation_failed:
                 command = f"hsmctl --lab hsm remove {hsm.hsm_id}"
                 raise Conflict(f"{hsm.hsm_id} does not become ACTIVE", hsm.message.rstrip("."), command)
-        lasting = [fault for fault in self.faults.faults() if fault.heals is None]
+        lasting = [fault for fault in self.use(LabProgram).faults() if fault.heals is None]
         for hsm in cluster.hsms:
             for fault in lasting:
                 if fault.name == _KEPT_BY.get(hsm.state) and fault.hsm in (None, hsm.hsm_id):
@@ -186,15 +181,15 @@ class LabService:
 
     def _seed(self, cluster: Cluster, count: int) -> Iterator[str]:
         """Create the missing seed keys."""
-        if count and (made := self.control.seed(cluster.hsms[0].hsm_id, count)):
+        if count and (made := self.use(LabProgram).seed(cluster.hsms[0].hsm_id, count)):
             yield f"created {made} seed keys"
 
-    def _apply(self, tools: LabServices, plan: Plan) -> Iterator[str]:
+    def _apply(self, tools: Connection, plan: Plan) -> Iterator[str]:
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
-        for operation in tools.cluster.operations.open_on(plan):
-            tools.cluster.operations.abandon(operation.operation_id, "lab up continues with a new plan")
+        for operation in tools.operations.open_on(plan):
+            tools.operations.abandon(operation.operation_id, "lab up continues with a new plan")
         said, patience = "", _PATIENCE
-        for event in tools.cluster.apply(plan):
+        for event in tools.operations.apply(plan, tools.use(AllClusterSteps).playbook()):
             if isinstance(event, StepProgress) and event.elapsed > patience:
                 self._check_nodes(_ENDED)
                 if cluster := self._cluster(tools):

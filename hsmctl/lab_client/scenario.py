@@ -12,10 +12,10 @@ from typing import Any, assert_never
 
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
-from hsmctl.lab_client.ports import LabControl, LabFault, LabFaults
-from hsmctl.lab_client.tools import LabServices
+from hsmctl.connection import Service
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.values import LabFault
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
 
 WAIT_SECONDS = 120.0
@@ -96,14 +96,8 @@ def parse(text: str, name: str = "the scenario") -> Scenario:
     return Scenario(title=title, says=says, steps=read)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ScenarioService:
+class Scenarios(Service):
     """Runs scenarios on the lab of this machine."""
-
-    clock: Clock
-    control: LabControl
-    faults: LabFaults
-    tools: LabServices
 
     def play(self, scenario: Scenario) -> Iterator[str]:
         """Run the steps in order; yields a line for each.
@@ -113,7 +107,7 @@ class ScenarioService:
             HsmctlError: a step failed; faults injected before it stay active.
         """
         wanted = {step.fault.name: number for number, step in enumerate(scenario.steps, 1) if isinstance(step, Inject)}
-        for fault_name in wanted.keys() - {kind.name for kind in self.faults.kinds()} if wanted else ():
+        for fault_name in wanted.keys() - {kind.name for kind in self.use(LabProgram).kinds()} if wanted else ():
             step_name = f"step {wanted[fault_name]} of the scenario"
             raise UsageError(step_name, f"unknown fault {fault_name}", "hsmctl lab fault list")
         for step in scenario.steps:
@@ -122,7 +116,7 @@ class ScenarioService:
                     yield text.strip()
                 case Inject(fault, number, heal):
                     hsm = None if number is None else self._hsm(number)
-                    injected = self.faults.inject(replace(fault, hsm=hsm), heal)
+                    injected = self.use(LabProgram).inject(replace(fault, hsm=hsm), heal)
                     yield " ".join(filter(None, ("injected fault", injected.fault_id, fault.name, hsm, fault.key)))
                 case Generate(spec, number):
                     yield self._generate(spec, number)
@@ -139,7 +133,7 @@ class ScenarioService:
         Raises:
             Conflict: the lab has fewer HSMs.
         """
-        nodes = sorted(self.control.status().nodes, key=lambda node: (node.zone, node.hsm_id))
+        nodes = sorted(self.use(LabProgram).status().nodes, key=lambda node: (node.zone, node.hsm_id))
         if not 1 <= number <= len(nodes):
             there = counted(len(nodes), "HSM")
             raise Conflict(f"no HSM {number}", f"the lab has {there}", f"hsmctl lab up --hsms {number}")
@@ -151,8 +145,8 @@ class ScenarioService:
         Raises:
             Conflict: no cluster has this HSM.
         """
-        hsm, tools = self._hsm(number), self.tools
-        there = (replica for cluster in tools.cluster.list() for replica in tools.replicas(cluster))
+        hsm, tools = self._hsm(number), self.connection
+        there = (replica for cluster in tools.account.clusters() for replica in tools.replicas(cluster))
         replica = next((replica for replica in there if replica.name == hsm), None)
         if replica is None:
             raise Conflict(f"cannot create a key on {hsm}", "no cluster has this HSM", "hsmctl lab status")
@@ -165,7 +159,7 @@ class ScenarioService:
             self.clock.sleep(seconds)
             return f"waited {seconds:g} s"
         deadline = self.clock.monotonic() + WAIT_SECONDS
-        while any(node.waiting for node in self.control.status().nodes):
+        while any(node.waiting for node in self.use(LabProgram).status().nodes):
             if self.clock.monotonic() > deadline:
                 why = f"changes are still pending after {WAIT_SECONDS:g} s"
                 raise Unreachable("replication did not finish", why, "hsmctl lab fault list")
@@ -174,10 +168,10 @@ class ScenarioService:
 
     def _clear(self, name: str | None) -> Iterator[str]:
         if name is None:
-            cleared = self.faults.clear(None)
+            cleared = self.use(LabProgram).clear(None)
         else:
-            there = [fault.fault_id for fault in self.faults.faults() if fault.name == name]
-            cleared = tuple(each for fault_id in there for each in self.faults.clear(fault_id))
+            there = [fault.fault_id for fault in self.use(LabProgram).faults() if fault.name == name]
+            cleared = tuple(each for fault_id in there for each in self.use(LabProgram).clear(fault_id))
         yield from (f"cleared fault {fault.fault_id} {fault.name}" for fault in cleared)
 
 

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from itertools import groupby
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
+from hsmctl.net.io.answer_cache import NetworkCache
+from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import NeededObject, text
-from hsmctl.net.ports import NetworkCache, NetworkReader
 from hsmctl.net.rules.aws_query import (
     MAX_AGE,
     MAX_TELEMETRY_AGE,
@@ -45,7 +46,7 @@ class CollectedAnswers:
     """Sends the queries that are needed and were not sent yet; recent cached answers are used."""
 
     def __init__(
-        self, *, clock: Clock, reader: NetworkReader, cache: NetworkCache, scope: str, deadline: float, fresh: bool
+        self, *, clock: Clock, reader: AwsNetwork, cache: NetworkCache, scope: str, deadline: float, fresh: bool
     ) -> None:
         """Store the reader and the cache; `scope` separates the cached answers of different accounts.
 

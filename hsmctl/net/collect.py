@@ -8,20 +8,22 @@ read, or was not requested, is null in the snapshot; no rule treats that as empt
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.aws.ports import CallerIdentity
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.ports import Clock
+from hsmctl.connection import Service
+from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData
 from hsmctl.net.endpoints import Endpoints
+from hsmctl.net.io.answer_cache import network_cache
+from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import AnswersSoFar
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import without_incomplete
-from hsmctl.net.ports import NetworkCache, NetworkReader
 from hsmctl.net.rules.endpoint import Client
+from hsmctl.net.rules.exposure import Registered, allowed_clients
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
 MAX_CONSISTENT_SPAN = timedelta(seconds=30)
@@ -84,16 +86,12 @@ class Collection:
         }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NetCollectService:
-    """Collects snapshots in one account."""
+_SECONDS, _SHARE = 60.0, 0.9
+"""The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
 
-    clock: Clock
-    identity: CallerIdentity
-    reader: NetworkReader
-    cache: NetworkCache
-    seconds: float = 60.0
-    """Time limit of a collection; what is missing then was not read."""
+
+class NetCollector(Service):
+    """Collects snapshots in one account."""
 
     def collect(
         self, ends: Endpoints, *, port: int = 2223, hsm_id: str | None = None, fresh: bool = False
@@ -112,14 +110,14 @@ class NetCollectService:
                 "no client to collect for", "none is given or registered", "hsmctl net collect --client ID|IP|CIDR"
             )
         asked = _selected_hsm(ends.cluster, hsm_id)
-        caller = self.identity.caller()
-        calls = self.reader.calls
+        caller = self.account.caller()
+        calls = self.use(AwsNetwork).calls
         gathering = CollectedAnswers(
             clock=self.clock,
-            reader=self.reader,
-            cache=self.cache,
+            reader=self.use(AwsNetwork),
+            cache=self.use(network_cache),
             scope=f"{caller.arn.split(':')[1]} {caller.account}",
-            deadline=self.clock.monotonic() + self.seconds,
+            deadline=self.clock.monotonic() + _SHARE * (self.connection.time_limit or _SECONDS),
             fresh=fresh,
         )
         _read_all(gathering, ends)
@@ -132,7 +130,7 @@ class NetCollectService:
             sections=sections,
             account=caller.account,
             holes=(*gathering.holes(), *hidden),
-            calls=self.reader.calls - calls,
+            calls=self.use(AwsNetwork).calls - calls,
             oldest=times[0],
             newest=times[-1],
         )
@@ -186,3 +184,25 @@ def _hsm_row(hsm: Hsm) -> dict[str, str]:
         "AvailabilityZone": hsm.zone,
     }
     return {key: value for key, value in fields.items() if value}
+
+
+def collect_exposure(
+    service: NetCollector, ends: Endpoints, *, port: int = 2223, hsm_id: str | None = None, fresh: bool = False
+) -> Collection:
+    """Collect the paths of all sources that the HSMs' groups allow; the clients of the result stay the same.
+
+    The second collection uses the cached answers of the first.
+
+    Raises:
+        Conflict: the cluster has no HSM, or not this one.
+        Denied: the credentials are not accepted, or belong to another account than the context's.
+    """
+    own = replace(ends, members=True)
+    first = service.collect(own, port=port, hsm_id=hsm_id, fresh=fresh)
+    registered = Registered(clients=ends.clients, hsms=ends.hsms)
+    extra = allowed_clients(first.snapshot, registered, tuple(PORTS))
+    if not extra:
+        return first
+    everybody = replace(own, clients=(*ends.clients, *extra))
+    second = service.collect(everybody, port=port, hsm_id=hsm_id)
+    return replace(second, ends=own, calls=first.calls + second.calls)

@@ -9,25 +9,25 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
+from typing import TYPE_CHECKING
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
-from hsmctl.host.ports import ClientHost, ClientHosts, Prober
+from hsmctl.connection import Service
+from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.client_hosts import HostConnections
 
 CONNECT_SECONDS = 30.0
 """Time limit for connecting to one client host, including jump hosts and logins."""
 
 
-class ProbeService:
+class NetProbes(Service):
     """Active probes; they change nothing."""
-
-    def __init__(self, *, clock: Clock, hosts: ClientHosts, prober: Prober) -> None:
-        self._clock = clock
-        self._hosts = hosts
-        self._prober = prober
 
     def probe(
         self,
@@ -42,7 +42,9 @@ class ProbeService:
             return
         with ExitStack() as stack:
             doors = {
-                client: stack.enter_context(closing(_HostConnection(self._hosts, client, self._clock, deadline)))
+                client: stack.enter_context(
+                    closing(_HostConnection(self.connection.hosts, client, self.clock, deadline))
+                )
                 for client in clients
             }
             ask = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
@@ -52,21 +54,23 @@ class ProbeService:
         self, doors: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """One probe for each pair."""
+        from hsmctl.net.io.probe import TlsProber
 
         def work(pair: ProbePair) -> ProbeResult:
-            return self._prober.probe(doors[pair.client].host(), pair.target, deadline)
+            return self.use(TlsProber).probe(doors[pair.client].host(), pair.target, deadline)
 
-        return each(_pairs(tuple(doors), targets), work, clock=self._clock, deadline=deadline)
+        return each(_pairs(tuple(doors), targets), work, clock=self.clock, deadline=deadline)
 
     def _probe_by_command(
         self, doors: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """One command for each client, because sshd limits the sessions of a connection."""
+        from hsmctl.net.io.probe import TlsProber
 
         def work(client: str) -> tuple[ProbeResult, ...]:
-            return self._prober.probe_by_command(doors[client].host(), targets, deadline)
+            return self.use(TlsProber).probe_by_command(doors[client].host(), targets, deadline)
 
-        for client, outcome in each(tuple(doors), work, clock=self._clock, deadline=deadline):
+        for client, outcome in each(tuple(doors), work, clock=self.clock, deadline=deadline):
             for place, target in enumerate(targets):
                 yield ProbePair(client, target), outcome if isinstance(outcome, Failed) else Ok(outcome.value[place])
 
@@ -74,7 +78,7 @@ class ProbeService:
 class _HostConnection:
     """The connection to one client host, opened when it is first needed."""
 
-    def __init__(self, hosts: ClientHosts, client: str, clock: Clock, deadline: float) -> None:
+    def __init__(self, hosts: HostConnections, client: str, clock: Clock, deadline: float) -> None:
         self._hosts = hosts
         self._client = client
         self._clock = clock

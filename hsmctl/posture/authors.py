@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.posture.rules.estate import EstateKind
-from hsmctl.posture.rules.estate_change import ChangeWord, EstateChange
-from hsmctl.status.ports import CloudTrail
+from hsmctl.posture.rules.snapshot import EstateKind
+from hsmctl.posture.rules.snapshot_change import ChangeWord, EstateChange
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.status.rules.timeline import TimelineEvent
-from hsmctl.status.timeline import HISTORY, TimelineService
+from hsmctl.status.timeline import HISTORY, Timelines
 
 _SECONDS = 20.0
 _MOST_PRINCIPALS = 20
@@ -20,7 +20,7 @@ _MOST_PRINCIPALS = 20
 def authors(
     changes: Sequence[EstateChange],
     clusters: Iterable[str],
-    timeline: TimelineService,
+    timeline: Timelines,
     since: datetime,
     until: datetime,
 ) -> tuple[Mapping[str, str], tuple[str, ...]]:
@@ -50,7 +50,7 @@ def _is_about(event: TimelineEvent, change: EstateChange) -> bool:
 
 
 def iam_authors(
-    changes: Sequence[EstateChange], trail: CloudTrail, since: datetime, until: datetime
+    changes: Sequence[EstateChange], trail: AwsCloudTrail, since: datetime, until: datetime
 ) -> tuple[Mapping[str, str], tuple[str, ...]]:
     """The same for users and roles of IAM. A change of a group or a managed policy does not name them."""
     known: dict[str, str] = {}

@@ -8,29 +8,88 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any
 
-from hsmctl.aws.cluster import BackupState, Cluster
-from hsmctl.aws.ports import CallerIdentity
-from hsmctl.base.evidence import Ok, Outcome
+from hsmctl.access.client_setup import ClientSetups
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.errors import Conflict
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.waiver import Waiver
-from hsmctl.cluster.ports import AuditLog, Backups, CustomerCa
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.io.customer_ca import FileCustomerCa
+from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
+from hsmctl.connection import Connection, Service, is_stored
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.key.rules.lint import LintResult
-from hsmctl.posture.ports import AccountAccess, AccountRecords, VpcSettings
+from hsmctl.host.rules.probe import PORTS
+from hsmctl.key.keys import Keys
+from hsmctl.key.lint import KeyLinter
+from hsmctl.key.rules.lint import LintOptions, LintResult
+from hsmctl.net.collect import NetCollector, collect_exposure
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.exposure import Registered, find_exposure
+from hsmctl.posture.io.iam import AwsAccountAccess
+from hsmctl.posture.io.records import AwsAccountRecords
+from hsmctl.posture.io.vpc_settings import AwsVpcSettings
 from hsmctl.posture.rules.backup_rules import newest_first, pending_early
-from hsmctl.posture.rules.estate import FACTS, Estate, estate
 from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.judge import PostureResult, judge_account, judge_cluster, needed_facts, worst_first
+from hsmctl.posture.rules.snapshot import FACTS, Estate, estate
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.status import StatusOptions, StatusService
-from hsmctl.sync.cluster_check import EvidenceService
+from hsmctl.status.status import StatusChecks, StatusOptions
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_verdict import judge as judge_evidence
+
+_REGION_SECONDS = 15.0
+_KEY_SECONDS = 30.0
+
+
+def copies_elsewhere(connection: Connection) -> BackupCopies:
+    """Read the backups of all other regions, and keep the copies from this one."""
+    aws, clock, here = connection.aws, connection.clock, connection.account.region
+    others = [region for region in aws.regions() if region != here]
+    found: list[Backup] = []
+    unread: dict[str, str] = {}
+    for region, outcome in each(
+        others,
+        lambda region: aws.plane_in(region, 1).backups(),
+        clock=clock,
+        deadline=clock.monotonic() + _REGION_SECONDS,
+    ):
+        if isinstance(outcome, Failed):
+            unread[region] = str(outcome.error)
+        else:
+            found += [backup for backup in outcome.value if backup.source_region == here]
+    return BackupCopies(copies=tuple(found), unread=unread)
+
+
+def network_access(connection: Connection, cluster: Cluster) -> NetworkAccess:
+    """Find out who can reach a cluster's HSMs, besides the registered clients."""
+    clients = tuple(named_client(entry.source, entry.name) for entry in connection.context.clients if entry.source)
+    families = dict.fromkeys(family for client in clients for family in client.families or (4,))
+    ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
+    found = collect_exposure(connection.use(NetCollector), ends)
+    registered = Registered(clients=ends.clients, hsms=ends.hsms)
+    exposure = find_exposure(found.snapshot, registered, tuple(PORTS), members_known=True)
+    return NetworkAccess(exposure=exposure, snapshot=found.snapshot)
+
+
+def key_check(connection: Connection, cluster: Cluster) -> LintResult:
+    """Check a cluster's keys against the rules for keys. A password is never asked for."""
+    mine = [each for each in connection.replicas(cluster) if each.cluster_id == cluster.cluster_id]
+    if not mine:
+        why = "no token of the context belongs to it"
+        raise Conflict(f"keys of {cluster.cluster_id}", why, "set cluster in [[context.NAME.tokens]]")
+    if not is_stored(connection.login_entry(mine[0]).password):
+        why = "the password of the crypto user would have to be typed"
+        raise Conflict(f"keys of {cluster.cluster_id}", why, "hsmctl key lint, or set password in the context")
+    listing = connection.use(Keys).list(mine, seconds=_KEY_SECONDS)
+    return connection.use(KeyLinter).judge(listing, mine, LintOptions())
+
 
 _READ_BACKUPS = 5
 """How many of a cluster's newest backups are checked for sharing: each takes a request."""
@@ -76,37 +135,18 @@ class _Query:
         return f"{self.fact.replace('_', ' ')} of {self.about}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PostureService:
+class PostureChecks(Service):
     """The clusters of one region of a context, and its account."""
-
-    clock: Clock
-    identity: CallerIdentity
-    region: str
-    status: StatusService
-    evidence: EvidenceService
-    access: AccountAccess
-    records: AccountRecords
-    vpcs: VpcSettings
-    audit: AuditLog
-    check_clients: Callable[[Cluster], Mapping[str, Outcome[tuple[ClientFinding, ...]]]]
-    backups: Backups
-    copies: Callable[[], BackupCopies]
-    customer_ca: CustomerCa
-    network: Callable[[Cluster], NetworkAccess]
-    keys: Callable[[Cluster], LintResult]
-    clients: Sequence[ClientEntry]
-    waivers: Sequence[Waiver]
 
     def check(self, options: PostureOptions) -> PostureReport:
         """The results of the rules, worst first; raises the errors of `read`."""
         about_account, about_clusters = self.read(options, needed_facts(options.rules))
-        results = judge_account(about_account, self.waivers, options.rules)
+        results = judge_account(about_account, self.context.waivers, options.rules)
         for facts in about_clusters:
-            results += judge_cluster(facts, self.waivers, options.rules)
+            results += judge_cluster(facts, self.context.waivers, options.rules)
         return PostureReport(
             account=about_account.account,
-            region=self.region,
+            region=self.account.region,
             at=about_account.at,
             clusters=tuple(facts.cluster for facts in about_clusters),
             results=worst_first(results),
@@ -125,8 +165,10 @@ class PostureService:
             Conflict: a named cluster does not exist.
         """
         until = self.clock.monotonic() + options.seconds
-        account = self.identity.caller().account
-        statuses = self.status.look(StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS))
+        account = self.account.caller().account
+        statuses = self.use(StatusChecks).look(
+            StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS)
+        )
         read = self._read(statuses, needed, until)
         shared = read.pop(_ACCOUNT)
         now = self.clock.now()
@@ -140,7 +182,7 @@ class PostureService:
             for one in statuses
         )
         about_account = AccountFacts(
-            account=account, region=self.region, at=now, hosts=self._instances, **_known(AccountFacts, shared)
+            account=account, region=self.account.region, at=now, hosts=self._instances, **_known(AccountFacts, shared)
         )
         return about_account, about_clusters
 
@@ -156,48 +198,60 @@ class PostureService:
         return read
 
     def _of_account(self) -> Iterator[_Query]:
-        yield _Query(_ACCOUNT, "root", self.access.root)
-        yield _Query(_ACCOUNT, "users", self.access.users)
-        yield _Query(_ACCOUNT, "principals", self.access.principals)
-        yield _Query(_ACCOUNT, "host_roles", lambda: self.access.host_roles(tuple(self._instances)))
-        yield _Query(_ACCOUNT, "trails", self.records.trails)
-        yield _Query(_ACCOUNT, "alarms", self.records.alarms)
-        yield _Query(_ACCOUNT, "copies", self.copies)
-        yield _Query(_ACCOUNT, "stores", self.status.key_stores.all)
-        yield _Query(_ACCOUNT, "watches", self.records.watches)
-        yield _Query(_ACCOUNT, "backups", self.status.plane.backups)
-        yield _Query(_ACCOUNT, "subnets", self.vpcs.subnets)
-        yield _Query(_ACCOUNT, "flow_logs", self.vpcs.flow_logs)
-        yield _Query(_ACCOUNT, "api_endpoints", self.vpcs.api_endpoints)
+        yield _Query(_ACCOUNT, "root", self.use(AwsAccountAccess).root)
+        yield _Query(_ACCOUNT, "users", self.use(AwsAccountAccess).users)
+        yield _Query(_ACCOUNT, "principals", self.use(AwsAccountAccess).principals)
+        yield _Query(_ACCOUNT, "host_roles", lambda: self.use(AwsAccountAccess).host_roles(tuple(self._instances)))
+        yield _Query(_ACCOUNT, "trails", self.use(AwsAccountRecords).trails)
+        yield _Query(_ACCOUNT, "alarms", self.use(AwsAccountRecords).alarms)
+        yield _Query(_ACCOUNT, "copies", partial(copies_elsewhere, self.connection))
+        yield _Query(_ACCOUNT, "stores", self.use(AwsKeyStores).all)
+        yield _Query(_ACCOUNT, "watches", self.use(AwsAccountRecords).watches)
+        yield _Query(_ACCOUNT, "backups", self.plane.backups)
+        yield _Query(_ACCOUNT, "subnets", self.use(AwsVpcSettings).subnets)
+        yield _Query(_ACCOUNT, "flow_logs", self.use(AwsVpcSettings).flow_logs)
+        yield _Query(_ACCOUNT, "api_endpoints", self.use(AwsVpcSettings).api_endpoints)
 
     def _of_cluster(self, cluster: Cluster) -> Iterator[_Query]:
         name = cluster.cluster_id
-        yield _Query(name, "policies", lambda: judge_evidence(self.evidence.policies(cluster)))
-        yield _Query(name, "network", lambda: self.network(cluster))
+        yield _Query(
+            name,
+            "policies",
+            lambda: judge_evidence(
+                ClusterChecks(self.connection, login=self.connection.stored_login).policies(cluster)
+            ),
+        )
+        yield _Query(name, "network", lambda: network_access(self.connection, cluster))
         yield _Query(name, "sharing", lambda: self._sharing(cluster))
-        yield _Query(name, "customer_ca", lambda: self.customer_ca.located(cluster))
-        yield _Query(name, "audit_log", lambda: self.records.audit_log(name))
-        yield _Query(name, "keys", lambda: self.keys(cluster))
-        yield _Query(name, "clients", lambda: self.check_clients(cluster))
+        yield _Query(name, "customer_ca", lambda: self.use(FileCustomerCa).located(cluster))
+        yield _Query(name, "audit_log", lambda: self.use(AwsAccountRecords).audit_log(name))
+        yield _Query(name, "keys", lambda: key_check(self.connection, cluster))
+        yield _Query(name, "clients", lambda: self._check_clients(cluster))
         yield _Query(name, "audit_entries", lambda: self._audit_entries(cluster))
 
     def _audit_entries(self, cluster: Cluster) -> Mapping[str, Sequence[AuditEntry]]:
         name, now = cluster.cluster_id, self.clock.now()
         since = now - timedelta(days=1)
-        return {hsm: self.audit.entries(name, hsm, since, now).entries for hsm in self.audit.streams(name, since)}
+        return {
+            hsm: self.use(AwsAuditLog).entries(name, hsm, since, now).entries
+            for hsm in self.use(AwsAuditLog).streams(name, since)
+        }
 
     @property
     def _instances(self) -> Mapping[str, str]:
         """The names of client hosts by the ids of their instances."""
-        return {entry.source: entry.name for entry in self.clients if entry.source.startswith("i-")}
+        return {entry.source: entry.name for entry in self.context.clients if entry.source.startswith("i-")}
 
     def _sharing(self, cluster: Cluster) -> BackupSharing:
-        known = self.status.plane.backups(cluster.cluster_id)
+        known = self.plane.backups(cluster.cluster_id)
         found = [backup for backup in newest_first(known, cluster, BackupState.READY) if backup.arn]
         newest = found[:_READ_BACKUPS]
-        accounts = {backup.backup_id: shared_with(self.backups.policy(backup.arn)) for backup in newest}
+        accounts = {backup.backup_id: shared_with(self.use(AwsBackups).policy(backup.arn)) for backup in newest}
         marked = (*(each for each in found if each.never_expires), *pending_early(known, cluster, self.clock.now()))
         return BackupSharing(accounts=accounts, total=len(found), marked=marked)
+
+    def _check_clients(self, cluster: Cluster) -> Mapping[str, Outcome[tuple[ClientFinding, ...]]]:
+        return dict(self.use(ClientSetups).check(cluster, (), seconds=20))
 
 
 def _known(facts: type, read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:

@@ -3,27 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.aws.metric_values import Sample
-from hsmctl.aws.ports import ControlPlane, Metrics
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.ports import Clock
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, Quota
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.host.cli_hosts import ConsoleService
+from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
-from hsmctl.recovery.ports import RecoveryAccount
+from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
 from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
 from hsmctl.recovery.timed_reads import TimedReads
-from hsmctl.sync.ports import History
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
-from hsmctl.token.ports import Login
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _NOW, _PAST = timedelta(minutes=15), timedelta(days=90)
@@ -32,18 +29,8 @@ _FEWER_KEYS = "delete keys that are not needed, or use a second cluster"
 Measure = Callable[[Cluster, LimitUse], LimitUse]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CapacityService:
+class Capacities(Service):
     """Measures limits (user guide, AWS CloudHSM quotas)."""
-
-    clock: Clock
-    plane: ControlPlane
-    metrics: Metrics
-    history: History
-    account: RecoveryAccount
-    console: ConsoleService
-    login: Callable[[], Login | None]
-    """The crypto user; None if its password would have to be typed."""
 
     def read(self, cluster: Cluster, seconds: float) -> tuple[LimitUse, ...]:
         """The use of every limit; one that cannot be read in time is unknown."""
@@ -68,7 +55,7 @@ class CapacityService:
         """CloudWatch's history begins anew when all HSMs are replaced; then that of `sync check` is used."""
         used, days = self._metric(cluster, KEY_METRIC)
         if len(days) < LEAST_DAYS:
-            checks = self.history.checks(cluster.cluster_id, self.clock.now() - _PAST)
+            checks = self.connection.history.checks(cluster.cluster_id, self.clock.now() - _PAST)
             seen = by_day(Sample(check.at, check.keys) for check in checks if check.keys)
             if len(seen) > len(days):
                 return measured(replace(base, note="history of the keys that sync check saw"), used, seen)
@@ -83,7 +70,7 @@ class CapacityService:
     def _metric(self, cluster: Cluster, name: str, used: Callable[[float], float] = float) -> tuple[int, Days]:
         """The use on the fullest HSM, now and by day."""
         ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-        read = partial(self.metrics.samples, cluster.cluster_id, ids, name)
+        read = partial(self.use(AwsMetrics).samples, cluster.cluster_id, ids, name)
         now = [used(values[-1].value) for values in read(_NOW).values() if values] if ids else []
         if not now:
             raise Unreachable(f"CloudWatch has no recent {name}", hint=f"hsmctl status {cluster.cluster_id}")
@@ -96,9 +83,12 @@ class CapacityService:
         bound = measured(replace(base, note="at most: all keys are counted"), total)
         if bound.level is OK:
             return bound
-        if (login := self.login()) is None:
+        if (login := self.connection.stored_login()) is None:
             return replace(base, note="only a crypto user can count them", fix="set user and password in the context")
-        with self.console.open(cluster.cluster_id) as console, console.login(login, Role.CRYPTO_USER) as session:
+        with (
+            self.connection.console.open(cluster.cluster_id) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
             keys = [key for key in session.keys()[0] if key.token]
         seen, hidden = sum(key.object_class in ("private-key", "public-key") for key in keys), max(0, total - len(keys))
         use = measured(replace(base, note=f"at least: {hidden:,} keys are not visible" if hidden else ""), seen)
@@ -106,11 +96,11 @@ class CapacityService:
 
     def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         used = sum(len(existing_hsms(each)) for each in self.plane.clusters())
-        return _of_quota(base, used, self.account.quotas(cluster.region).hsms)
+        return _of_quota(base, used, self.use(AwsRecoveryAccount).quotas(cluster.region).hsms)
 
     def _region_clusters(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         used = sum(each.state is not ClusterState.DELETED for each in self.plane.clusters())
-        return _of_quota(base, used, self.account.quotas(cluster.region).clusters)
+        return _of_quota(base, used, self.use(AwsRecoveryAccount).quotas(cluster.region).clusters)
 
 
 def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:

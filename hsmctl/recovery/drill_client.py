@@ -6,38 +6,27 @@ added to that file while it is read, with the documented `configure-cli add-clus
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import counted, shell_word
-from hsmctl.host.cli_hosts import ConsoleService
-from hsmctl.host.cli_ports import Console
-from hsmctl.host.ports import Clients
+from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.host.rules.user import Role
 from hsmctl.net.rules.endpoint import named_client
-from hsmctl.recovery.ports import DrillHosts, RecoveryAccount
+from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.rules.drill import RestoredContents
 from hsmctl.recovery.rules.drill_steps import DrillClient
 from hsmctl.recovery.rules.manifest import key_entries, user_entries
-from hsmctl.token.ports import Login
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrillReader:
+class DrillReader(Service):
     """The client hosts of a context, as a drill uses them."""
-
-    region: str
-    entries: Sequence[ClientEntry]
-    console: ConsoleService
-    clients: Clients
-    files: DrillHosts
-    account: RecoveryAccount
-    login: Callable[[], Login]
 
     def choose(self, source: str, host: str | None, group: str) -> DrillClient:
         """This host or the first that answers; `group` is the source cluster's security group, if it is in the VPC.
@@ -45,9 +34,11 @@ class DrillReader:
         Raises:
             Conflict: the host could not read a temporary cluster.
         """
-        state = self.clients.look(host or self.console.speaker(source))
+        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
+
+        state = self.connection.clients.look(host or self.connection.console.speaker(source))
         _place_of(state, source)
-        own_file = self.files.takes_own_file(state.host)
+        own_file = self.use(HostDrillFiles).takes_own_file(state.host)
         if not own_file:
             _check_can_add(state)
         return DrillClient(name=state.host, peers=self._peers(state.host, group), own_file=own_file)
@@ -56,7 +47,7 @@ class DrillReader:
         """The users and keys of a temporary cluster. No key is used."""
         try:
             config = self._configure(host, cluster, source, own_file=own_file)
-            with self.console.consoles.open(host, cluster.cluster_id, config) as console:
+            with self.connection.console.consoles.open(host, cluster.cluster_id, config) as console:
                 _check_connected(console, cluster)
                 return self._contents(console)
         finally:
@@ -65,26 +56,32 @@ class DrillReader:
 
     def unconfigure(self, host: str, cluster_id: str, *, own_file: bool) -> None:
         """Remove the configuration of a temporary cluster, if the host has one."""
+        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
+
         if own_file:
-            self.files.remove(host, cluster_id)
-        elif any(each.cluster_id == cluster_id for each in _configured(self.clients.look(host))):
-            self.clients.configure(host, "cli", ["remove-cluster", "--cluster-id", cluster_id])
+            self.use(HostDrillFiles).remove(host, cluster_id)
+        elif any(each.cluster_id == cluster_id for each in _configured(self.connection.clients.look(host))):
+            self.connection.clients.configure(host, "cli", ["remove-cluster", "--cluster-id", cluster_id])
 
     def _configure(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> str:
         """Configure the cluster; returns the path of its own file, if it has one."""
+        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
+
         self.unconfigure(host, cluster.cluster_id, own_file=own_file)
-        state = self.clients.look(host)
+        state = self.connection.clients.look(host)
         place = _place_of(state, source)
         if own_file:
-            return self.files.write(host, cluster, place)
+            return self.use(HostDrillFiles).write(host, cluster, place)
         _check_can_add(state)
-        self.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[place]))
+        self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[place]))
         return ""
 
-    def _contents(self, console: Console) -> RestoredContents:
+    def _contents(self, console: CliConsole) -> RestoredContents:
+        from hsmctl.recovery.manifests import crypto_user
+
         users = user_entries(console.users())
         try:
-            with console.login(self.login(), Role.CRYPTO_USER) as session:
+            with console.login(crypto_user(self.connection), Role.CRYPTO_USER) as session:
                 keys, total = session.keys()
         except HsmctlError as error:
             return RestoredContents(users=users, unread=str(error))
@@ -94,17 +91,20 @@ class DrillReader:
 
     def _peers(self, host: str, group: str) -> tuple[str, ...]:
         """What a security group must allow for this host: its source, else the members of the source cluster's."""
-        source = next((entry.source for entry in self.entries if entry.name == host), "")
+        source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         peers = self._prefixes(source, host) if source else tuple(group.split())
         if not peers:
-            why = f"the temporary cluster's security group must allow it, and its address in {self.region} is unknown"
+            region = self.account.region
+            why = f"the temporary cluster's security group must allow it, and its address in {region} is unknown"
             raise Conflict(f"client {host}", why, "set source for this client to its IPv4 address")
         return peers
 
     def _prefixes(self, source: str, host: str) -> tuple[str, ...]:
         client = named_client(source, host)
         if not client.families:
-            return tuple(f"{address}/32" for address in self.account.addresses(self.region, source))
+            return tuple(
+                f"{address}/32" for address in self.use(AwsRecoveryAccount).addresses(self.account.region, source)
+            )
         return (str(client.cidr or f"{client.address}/32"),) if client.families == (4,) else ()
 
 
@@ -142,7 +142,7 @@ def _add_cluster(cluster: Cluster, like: ConfiguredCluster) -> list[str]:
     return ["add-cluster", *(word for pair in options.items() if pair[1] for word in pair)]
 
 
-def _check_connected(console: Console, cluster: Cluster) -> None:
+def _check_connected(console: CliConsole, cluster: Cluster) -> None:
     """Refuse to read if the host is not connected to exactly the temporary cluster's number of HSMs."""
     hint = f"allow {console.host} to reach the subnet on TCP 2223 to 2225, and check its customer CA"
     what = f"{console.host} did not connect to the temporary cluster"

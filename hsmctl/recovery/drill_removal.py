@@ -7,24 +7,25 @@ answer or is not ready, because an HSM that stays costs money.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, HsmState
-from hsmctl.aws.ports import ControlPlane
+from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.ports import Clock
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action, Step
-from hsmctl.cluster.ports import Backups
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.cluster.safety_checks import SafetyCheckService
+from hsmctl.cluster.safety_checks import SafetyChecks
+from hsmctl.connection import Service
 from hsmctl.recovery.rules.drill import ready_backups
-from hsmctl.recovery.rules.drill_steps import TAG, own_backups
+from hsmctl.status.rules.drill_leftovers import TAG, own_backups
 
 _LIMIT = timedelta(hours=1)
 _KEEP = "to keep it: hsmctl operation abandon ID --reason TEXT"
@@ -33,30 +34,24 @@ Attempt = Callable[[Step, str], str]
 """Deletes what it can of a cluster, and returns what is still there; empty when it is done."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrillRemoval:
+class DrillRemoval(Service):
     """Runs the steps that delete."""
 
-    clock: Clock
-    plane: ControlPlane
-    backups: Backups
-    safety_checks: SafetyCheckService
-    every: float
-    """Seconds between two attempts."""
-
-    def runners(self) -> Mapping[Action, Runner]:
+    def runners(self) -> Mapping[str, Runner]:
         """The runner of each step."""
         attempts = {
-            Action.DELETE_HSM: self._hsms,
-            Action.DELETE_CLUSTER: self._cluster,
-            Action.DELETE_BACKUP: self._backups,
+            ClusterAction.DELETE_HSM: self._hsms,
+            ClusterAction.DELETE_CLUSTER: self._cluster,
+            BackupAction.DELETE_BACKUP: self._backups,
         }
         return {action: Runner(partial(self._repeat, attempt)) for action, attempt in attempts.items()}
 
-    def _repeat(self, attempt: Attempt, step: Step, found: Found) -> Wait[Found]:
+    def _repeat(self, attempt: Attempt, step: Step, found: StepResults) -> Wait[StepResults]:
         look = partial(_tried, attempt, step, found["cluster_id"])
         try:
-            yield from until(look, lambda left: not left, str, clock=self.clock, every=self.every, limit=_LIMIT)
+            yield from until(
+                look, lambda left: not left, str, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT
+            )
         except Unreachable as error:
             raise Unreachable(f"cannot {step.says}", error.what, "resume the operation: HSMs cost money") from error
         return {}
@@ -88,7 +83,7 @@ class DrillRemoval:
             raise Conflict(f"{own[0].backup_id} is not deleted", why, _KEEP)
         for backup in own:
             if backup.state is BackupState.READY:
-                self.backups.delete(backup.backup_id)
+                self.use(AwsBackups).delete(backup.backup_id)
         return ", ".join(f"deleting {backup.backup_id}" for backup in own)
 
     def _checked(self, step: Step, cluster_id: str) -> Cluster | None:
@@ -104,7 +99,7 @@ class DrillRemoval:
             raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {step.inputs['drill']}", _KEEP)
         if len(cluster.subnets) != 1:
             raise Conflict(f"{cluster_id} is not deleted", "it has several subnets, so no drill created it", _KEEP)
-        for precondition in self.safety_checks.before_all(cluster, SafetyCheck.HOLD, waivers={}):
+        for precondition in self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}):
             precondition.check()
         return cluster
 
@@ -112,9 +107,5 @@ class DrillRemoval:
 def _tried(attempt: Attempt, step: Step, cluster_id: str) -> str:
     try:
         return attempt(step, cluster_id)
-    except Unreachable as error:
-        return str(error)
-    except Conflict as error:
-        if not error.what.startswith("cloudhsm:"):
-            raise
+    except (Unreachable, CloudHsmRefusal) as error:
         return str(error)

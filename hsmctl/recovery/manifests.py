@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -10,15 +9,14 @@ from pathlib import Path
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied
-from hsmctl.base.ports import Clock
-from hsmctl.change.ports import Journal
-from hsmctl.host.cli_ports import SigningKey
+from hsmctl.connection import Connection, Service
+from hsmctl.host.approval import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
-from hsmctl.sync.cluster_check import EvidenceService
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 
 _RECORD = "manifest-signed"
 _NAME = "%Y%m%dT%H%M%S.%fZ.json"
@@ -35,15 +33,13 @@ class VerifiedManifest:
     """SHA-256 of the public key."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ManifestService:
+class Manifests(Service):
     """The manifests of one context."""
 
-    clock: Clock
-    journal: Journal
-    folder: Path
-    evidence: EvidenceService
-    login: Callable[[], Login]
+    @property
+    def folder(self) -> Path:
+        """Where manifests are kept."""
+        return self.connection.settings.state_folder / "manifests"
 
     def sign(
         self, cluster: Cluster, key: SigningKey, *, host: str | None, copy: Path | None, seconds: float
@@ -53,8 +49,10 @@ class ManifestService:
         Raises:
             Conflict: the cluster was not seen to be healthy.
         """
-        self.login()  # a prompt comes before the time limit starts
-        report = self.evidence.check(cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds)
+        crypto_user(self.connection)  # a prompt comes before the time limit starts
+        report = self.use(ClusterChecks).check(
+            cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds
+        )
         manifest = _manifest(report, self.clock.now())
         signed = SignedManifest.of(manifest, key)
         if copy is not None:
@@ -126,3 +124,14 @@ def _unhealthy(report: CoverageReport) -> str:
     if seen.keys is None or (seen.total or 0) > len(seen.keys):
         return "not all keys were listed"
     return "" if seen.counts.get(KEY_METRIC) else "CloudWatch has no key count"
+
+
+def crypto_user(connection: Connection) -> Login:
+    """The crypto user.
+
+    Raises:
+        Conflict: the context has none.
+    """
+    if (login := connection.checking_login()) is None:
+        raise Conflict("no crypto user", "only a crypto user can list keys", "set user and password in the context")
+    return login

@@ -2,46 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Backup, Cluster
-from hsmctl.aws.ports import ControlPlane
 from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Outcome
-from hsmctl.base.ports import Clock
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.change.operations import Operations
-from hsmctl.cluster.ports import CustomerCa
-from hsmctl.host.ports import Clients
-from hsmctl.recovery.manifests import ManifestService
-from hsmctl.recovery.ports import RecoveryAccount
+from hsmctl.cluster.io.customer_ca import FileCustomerCa
+from hsmctl.connection import Service
+from hsmctl.recovery.io.account import AwsRecoveryAccount
+from hsmctl.recovery.manifests import Manifests
 from hsmctl.recovery.rules import proof, standby
 from hsmctl.recovery.rules.client_loss import entries_for, knows
 from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict, drill_results, ready_backups
-from hsmctl.recovery.rules.drill_steps import leftovers
 from hsmctl.recovery.rules.finding import RecoveryFinding, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 from hsmctl.recovery.rules.standby import StandbyRegion
 from hsmctl.recovery.timed_reads import TimedReads
+from hsmctl.status.rules.drill_leftovers import leftovers
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecoveryReportService:
+class RecoveryReports(Service):
     """Makes recovery reports. It changes nothing and needs no password."""
-
-    clock: Clock
-    plane: ControlPlane
-    regions: Callable[[], Sequence[str]]
-    plane_in: Callable[[str], ControlPlane]
-    operations: Operations
-    manifests: ManifestService
-    customer_ca: CustomerCa
-    account: RecoveryAccount
-    clients: Clients
-    entries: Sequence[ClientEntry]
 
     def report(
         self, cluster: Cluster, *, seconds: float, region: str | None = None, most: timedelta = PROOF_AGE
@@ -68,35 +51,37 @@ class RecoveryReportService:
         )
 
     def _others(self, wanted: str | None) -> list[str]:
-        others = [name for name in self.regions() if name != self.plane.region]
+        others = [name for name in self.aws.regions() if name != self.plane.region]
         if wanted is not None and wanted not in others:
             why = "it is not another region of this account with CloudHSM"
             raise UsageError(f"--to {wanted}", why, f"choose one of: {', '.join(others) or 'none'}")
         return [wanted] if wanted else others
 
     def _region(self, cluster: Cluster, name: str) -> StandbyRegion:
-        plane = self.plane_in(name)
+        plane = partial(self.aws.plane_in, tries=2)(name)
         return standby.standby_region(name, cluster, plane.clusters(), plane.backups())
 
     def _drills(self, cluster_id: str) -> list[DrillResult]:
         """The cluster's drills, newest first."""
-        every = drill_results(self.operations.journal.records()).values()
+        every = drill_results(self.connection.operations.journal.records()).values()
         return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
 
     def _home(
         self, cluster: Cluster, backups: Sequence[Backup], drills: list[DrillResult], most: timedelta, reads: TimedReads
     ) -> Iterator[RecoveryFinding]:
-        name, now, operations = cluster.cluster_id, self.clock.now(), self.operations.all()
+        name, now, operations = cluster.cluster_id, self.clock.now(), self.connection.operations.all()
         left = [each for each in leftovers(self.plane.clusters(), backups, operations) if each.source == name]
-        yield from proof.of_leftovers(left, [each.operation_id for each in operations if self.operations.holder(each)])
-        yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.customer_ca.located(cluster))())
+        yield from proof.of_leftovers(
+            left, [each.operation_id for each in operations if self.connection.operations.holder(each)]
+        )
+        yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.use(FileCustomerCa).located(cluster))())
         yield proof.of_backup(cluster, backups, now)
-        yield proof.of_manifest(name, max(self.manifests.kept(name), default=None), now, most)
+        yield proof.of_manifest(name, max(self.use(Manifests).kept(name), default=None), now, most)
         yield from proof.of_bad_drills(drills, now)
         yield proof.of_proof(name, proof.newest_proof(drills), now, most)
 
     def _standby(self, region: StandbyRegion, hsms: int, reads: TimedReads) -> Iterator[RecoveryFinding]:
-        quotas = reads.start("Service Quotas", lambda: self.account.quotas(region.name))
+        quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
         clients = self._ready_clients(region, reads)
         yield from standby.of_quotas(region, hsms, quotas())
         yield standby.of_clone(region, hsms, self.clock.now())
@@ -104,12 +89,16 @@ class RecoveryReportService:
 
     def _ready_clients(self, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
         if region.clone and region.clone.active_hsms:
-            return reads.start_each(self.clients.names(), partial(self._uses, region.clone))()
-        sources = {each.name: each.source for each in self.entries if each.source.startswith(("i-", "eni-"))}
-        return reads.start_each(list(sources), lambda name: bool(self.account.addresses(region.name, sources[name])))()
+            return reads.start_each(self.connection.clients.names(), partial(self._uses, region.clone))()
+        sources = {each.name: each.source for each in self.context.clients if each.source.startswith(("i-", "eni-"))}
+        return reads.start_each(
+            list(sources), lambda name: bool(self.use(AwsRecoveryAccount).addresses(region.name, sources[name]))
+        )()
 
     def _uses(self, clone: Cluster, host: str) -> bool:
-        return any(knows(entry, clone.active_hsms) for entry in entries_for(self.clients.look(host), clone).values())
+        return any(
+            knows(entry, clone.active_hsms) for entry in entries_for(self.connection.clients.look(host), clone).values()
+        )
 
 
 def _failed(drills: Sequence[DrillResult]) -> list[str]:

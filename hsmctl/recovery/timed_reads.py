@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.fanout import FanOut, late
-from hsmctl.base.ports import Clock
 
 T = TypeVar("T")
 

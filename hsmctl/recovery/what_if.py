@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.ports import Clock
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyCheckService
-from hsmctl.host.ports import Clients
-from hsmctl.net.collect import NetCollectService
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyChecks
+from hsmctl.connection import Service
+from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import Client, named_client
@@ -21,41 +20,38 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace
 from hsmctl.recovery.rules.what_if import KeyFacts, LossFacts
 from hsmctl.recovery.timed_reads import TimedReads
+from hsmctl.sync.cluster_check import ClusterChecks
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.token.login import Login
 
 _KEY_PART = 0.9
 """The part of the time limit for the keys, so that what was read of them still arrives."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WhatIfService:
+class WhatIfs(Service):
     """Collects the facts of a what-if. It changes nothing and uses no key."""
-
-    clock: Clock
-    safety_checks: SafetyCheckService
-    net: NetCollectService
-    clients: Clients
-    entries: Sequence[ClientEntry]
 
     def facts(self, cluster: Cluster, read_keys: Callable[[Cluster, float], KeyFacts], seconds: float) -> LossFacts:
         """Read everything at the same time; what fails or is late is kept as such."""
         reads = TimedReads(self.clock, seconds)
         keys = reads.start("the keys", lambda: read_keys(cluster, _KEY_PART * seconds))
         unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
-        backups = reads.start("CloudHSM", lambda: self.safety_checks.plane.backups(cluster.cluster_id))
-        stores = reads.start("KMS", self.safety_checks.key_stores.all)
+        backups = reads.start("CloudHSM", lambda: self.plane.backups(cluster.cluster_id))
+        stores = reads.start("KMS", self.use(AwsKeyStores).all)
         clients = self._clients(cluster, reads)
         return LossFacts(
             cluster=cluster, unhealthy=unhealthy(), keys=keys(), backups=backups(), key_stores=stores(), clients=clients
         )
 
     def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
-        ids, checks = [hsm.hsm_id for hsm in cluster.active_hsms], self.safety_checks
-        samples = checks.metrics.samples(cluster.cluster_id, ids, UNHEALTHY, checks.span) if ids else {}
+        ids, checks = [hsm.hsm_id for hsm in cluster.active_hsms], self.use(SafetyChecks)
+        samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, UNHEALTHY, checks.span) if ids else {}
         return frozenset(name for name, values in samples.items() if values and values[-1].value)
 
     def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
-        sources = {entry.name: named_client(entry.source, entry.name) for entry in self.entries if entry.source}
-        looking = reads.start_each(self.clients.names(), self.clients.look)
+        sources = {entry.name: named_client(entry.source, entry.name) for entry in self.context.clients if entry.source}
+        looking = reads.start_each(self.connection.clients.names(), self.connection.clients.look)
         places: dict[str, Outcome[ClientPlace]] = {}
         if sources and cluster.active_hsms:
             found = reads.start("the network", lambda: self._places(without_absent_hsms(cluster), sources))()
@@ -66,10 +62,21 @@ class WhatIfService:
     def _places(self, cluster: Cluster, clients: Mapping[str, Client]) -> dict[str, ClientPlace]:
         families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
         ends = Endpoints(cluster=cluster, clients=tuple(clients.values()), families=tuple(families))
-        inquiry = load(self.net.collect(ends).document)
+        inquiry = load(self.use(NetCollector).collect(ends).document)
         pairs, snapshot = explain(inquiry).pairs, inquiry.snapshot
         zones = {zone: hsm.zone for hsm in cluster.hsms if (zone := _zone_id(locate_hsm(snapshot, hsm, 4)))}
         return {name: _place(client, snapshot, zones, pairs) for name, client in clients.items()}
+
+    def key_reader(self, login: Login | None, *, by_host: bool = False) -> Callable[[Cluster, float], KeyFacts]:
+        """Reads where keys are, within some seconds: on each HSM of the lab, else through a client host."""
+        connection = self.connection
+        if login and not by_host and connection.in_lab:
+            return lambda cluster, seconds: tuple(
+                connection.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds)
+            )
+        check = ClusterChecks(connection, login=lambda: login).check
+        levels = frozenset(EvidenceLevel if login else [EvidenceLevel.CONTROL])
+        return lambda cluster, seconds: check(cluster, levels, None, connection.clock.monotonic() + seconds).evidence
 
 
 def _place(client: Client, snapshot: Snapshot, zones: Mapping[str, str], pairs: Sequence[PairResult]) -> ClientPlace:

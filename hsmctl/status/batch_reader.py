@@ -9,12 +9,11 @@ from threading import Lock
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
-from hsmctl.aws.metric_values import Samples
-from hsmctl.aws.ports import Metrics
+from hsmctl.aws.metrics import Metrics, Samples
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.status import StatusOptions, StatusService
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 T = TypeVar("T")
 
@@ -25,7 +24,7 @@ SLOW_SECONDS = 600.0
 class BatchReader:
     """One region of a context."""
 
-    def __init__(self, service: StatusService, options: StatusOptions) -> None:
+    def __init__(self, service: StatusChecks, options: StatusOptions) -> None:
         self._service = service
         self._options = options
         self._clock = service.clock
@@ -36,7 +35,9 @@ class BatchReader:
 
     def cluster_ids(self) -> list[str]:
         """The ids of the context's clusters in this region."""
-        return sorted(cluster.cluster_id for cluster in self._in_time(lambda: self._clusters(self._service.wanted)))
+        return sorted(
+            cluster.cluster_id for cluster in self._in_time(lambda: self._clusters(self._service.context.clusters))
+        )
 
     def read(self, ids: Sequence[str]) -> dict[str, ClusterStatus]:
         """The status of those of the clusters that exist and belong to the context."""
@@ -44,16 +45,18 @@ class BatchReader:
         self._backups = {name: kept for name, kept in self._backups.copy().items() if kept[0] > now}
         clusters = self._in_time(lambda: self._clusters(ids))
         metrics = BatchMetrics(service.metrics, clusters)
-        batch = replace(service, metrics=metrics, evidence=replace(service.evidence, metrics=lambda: metrics))
+        batch = StatusChecks(service.connection, metrics)
         found = batch.judge(clusters, self._options, self._clock.monotonic() + self._options.seconds, self._backups_of)
         return {each.cluster.cluster_id: replace(each, facts=None) for each in found}
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
         service, now = self._service, self._clock.monotonic()
         if now >= self._account_until:
-            self.account, self._account_until = service.identity.caller().account, now + SLOW_SECONDS
+            self.account, self._account_until = service.account.caller().account, now + SLOW_SECONDS
         existing = (each for each in service.plane.clusters(ids) if each.state is not ClusterState.DELETED)
-        return [each for each in existing if not service.wanted or each.cluster_id in service.wanted]
+        return [
+            each for each in existing if not service.context.clusters or each.cluster_id in service.context.clusters
+        ]
 
     def _backups_of(self, cluster_id: str) -> Sequence[Backup]:
         if (kept := self._backups.get(cluster_id)) is None:

@@ -2,46 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hsmctl.base.settings import Context
+from hsmctl.connection import Connection
+from hsmctl.net.collect import NetCollector
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.net.collect import NetCollectService
     from hsmctl.net.rules.finding import NetFinding, PairResult
     from hsmctl.status.rules.facts import ClientReach
 
 _WORST = ("blocked", "unknown", "degraded", "reachable")
 
 
-def reach(context: Context, service: NetCollectService) -> Callable[[Cluster], ClientReach]:
-    """Gives the worst verdict of each client that the context names with a source; may be called in threads."""
+def reach(connection: Connection, cluster: Cluster) -> ClientReach:
+    """The worst verdict of each client that the context names with a source; may be called in threads."""
+    from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+    from hsmctl.net.explain import explain, load
+    from hsmctl.net.rules.endpoint import named_client
+    from hsmctl.status.rules.facts import ClientReach
 
-    def look(cluster: Cluster) -> ClientReach:
-        from hsmctl.net.endpoints import Endpoints, without_absent_hsms
-        from hsmctl.net.explain import explain, load
-        from hsmctl.net.rules.endpoint import named_client
-        from hsmctl.status.rules.facts import ClientReach
-
-        checked = without_absent_hsms(cluster)
-        if not checked.hsms:
-            return ClientReach(verdicts={})
-        clients = {entry.name: named_client(entry.source, entry.name) for entry in context.clients if entry.source}
-        families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
-        ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))
-        inquiry = load(service.collect(ends).document)
-        pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
-        ranked = sorted(pairs, key=lambda pair: _WORST.index(pair.verdict))
-        worst = {name: next(pair for pair in ranked if pair.client == client.name) for name, client in clients.items()}
-        return ClientReach(
-            verdicts={name: pair.verdict for name, pair in worst.items()},
-            causes={name: cause for name, pair in worst.items() if (cause := _cause(pair))},
-        )
-
-    return look
+    checked = without_absent_hsms(cluster)
+    if not checked.hsms:
+        return ClientReach(verdicts={})
+    clients = {
+        entry.name: named_client(entry.source, entry.name) for entry in connection.context.clients if entry.source
+    }
+    families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
+    ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))
+    inquiry = load(connection.use(NetCollector).collect(ends).document)
+    pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
+    ranked = sorted(pairs, key=lambda pair: _WORST.index(pair.verdict))
+    worst = {name: next(pair for pair in ranked if pair.client == client.name) for name, client in clients.items()}
+    return ClientReach(
+        verdicts={name: pair.verdict for name, pair in worst.items()},
+        causes={name: cause for name, pair in worst.items() if (cause := _cause(pair))},
+    )
 
 
 def _cause(pair: PairResult) -> NetFinding | None:

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
-from hsmctl.base.ports import Clock
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families, finding_families
 from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 

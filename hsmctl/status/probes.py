@@ -8,10 +8,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from threading import Semaphore
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import UsageError
-from hsmctl.base.ports import Clock
-from hsmctl.status.pacing import Pacing
-from hsmctl.status.region_collector import LISTING, Collected, RegionCollector
+from hsmctl.status.region_collector import LISTING, Collected, Pacing, RegionCollector
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families
 from hsmctl.status.rules.targets import TargetGroup, region_targets
 

@@ -12,23 +12,26 @@ from functools import partial
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
-from hsmctl.aws.ports import CallerIdentity, ControlPlane, KeyStores, Metrics
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.aws.metrics import Metrics
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
-from hsmctl.base.ports import Clock
-from hsmctl.change.ports import Holds
+from hsmctl.base.pem import read_certificates
 from hsmctl.change.rules.operation import Operation
-from hsmctl.cluster.ports import CertificateChecker
+from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.connection import Connection, Service
+from hsmctl.status.client_reach import reach
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
-from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
+from hsmctl.status.rules.facts import CertificateExpiry, Facts, LastCheck
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by, of_error, once_each
-from hsmctl.status.unfinished import UnfinishedService
-from hsmctl.sync.cluster_check import EvidenceService
+from hsmctl.status.unfinished import UnfinishedWorkFinder
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.known_problems import remember
-from hsmctl.sync.ports import History
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import RECENT, seen_in
@@ -72,28 +75,14 @@ class _FactQuery:
         return f"{self.field} of {self.cluster_id}" if self.cluster_id else self.field
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StatusService:
+class StatusChecks(Service):
     """The clusters of one region of a context."""
 
-    clock: Clock
-    plane: ControlPlane
-    identity: CallerIdentity
-    wanted: Sequence[str]
-    """The context's clusters; empty for all."""
-    metrics: Metrics
-    key_stores: KeyStores
-    holds: Holds
-    certificate_checker: CertificateChecker
-    customer_ca: Callable[[], str | None]
-    """The customer CA's certificate, if the context has it."""
-    history: History
-    unfinished: UnfinishedService
-    journal_losses: Callable[[], tuple[str, ...]]
-    """Warnings about damaged lines of the journal."""
-    evidence: EvidenceService
-    reach: Callable[[Cluster], ClientReach] | None
-    """Checks the paths from the context's clients; None if it has none."""
+    def __init__(self, connection: Connection, metrics: Metrics | None = None) -> None:
+        """`metrics` reads CloudWatch for many clusters at once."""
+        super().__init__(connection)
+        self.metrics = metrics or self.use(AwsMetrics)
+        self.evidence = ClusterChecks(connection, metrics=self.metrics)
 
     def look(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
         """The status of every cluster, worst first.
@@ -118,9 +107,9 @@ class StatusService:
         now = self.clock.now()
         told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         asks = [ask for cluster in clusters for ask in self._queries(cluster, options, deadline - _JUDGING_SECONDS)]
-        asks.append(_FactQuery("", "stores", self.key_stores.all))
-        asks += [_FactQuery("", "operations", self.unfinished.interrupted)]
-        asks += [_FactQuery("", "journal_losses", self.journal_losses)]
+        asks.append(_FactQuery("", "stores", self.use(AwsKeyStores).all))
+        asks += [_FactQuery("", "operations", self.use(UnfinishedWorkFinder).interrupted)]
+        asks += [_FactQuery("", "journal_losses", self.connection.operations.lost)]
         asks += [_FactQuery(name, "backups", partial(backups, name)) for name in told]
         everywhere: dict[str, Any] = {}
         for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
@@ -132,14 +121,16 @@ class StatusService:
         return worst_first([cluster_status(facts, options.oldest_backup) for facts in known])
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
-        self.identity.caller()  # fails if the account is not the context's
+        self.account.caller()  # fails if the account is not the context's
         if not all(map(is_id, ids)):
             known = self.plane.clusters()
             ids = [called(each, known).cluster_id for each in ids]
         found = [
-            each for each in self.plane.clusters(ids or self.wanted) if each.state is not ClusterState.DELETED or ids
+            each
+            for each in self.plane.clusters(ids or self.context.clusters)
+            if each.state is not ClusterState.DELETED or ids
         ]
-        missing = set(ids or self.wanted) - {each.cluster_id for each in found}
+        missing = set(ids or self.context.clusters) - {each.cluster_id for each in found}
         if missing:
             region = self.plane.region
             raise Conflict(f"{', '.join(sorted(missing))} not found", f"not in {region}", "hsmctl cluster list")
@@ -149,8 +140,8 @@ class StatusService:
         name = cluster.cluster_id
         active = [hsm.hsm_id for hsm in cluster.active_hsms]
         yield _FactQuery(name, "expiries", lambda: tuple(self._certificates(cluster)))
-        yield _FactQuery(name, "hold", lambda: self.holds.of(name))
-        yield _FactQuery(name, "known_problems", lambda: self.history.problems(name))
+        yield _FactQuery(name, "hold", lambda: self.connection.holds.of(name))
+        yield _FactQuery(name, "known_problems", lambda: self.connection.history.problems(name))
         yield _FactQuery(name, "last_check", lambda: self._last_check(name))
         if active:
             yield _FactQuery(name, "unhealthy", lambda: self.metrics.samples(name, active, UNHEALTHY, _METRIC_MAX_AGE))
@@ -158,29 +149,42 @@ class StatusService:
             levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if options.host else [])})
             yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, until))
             yield _FactQuery(name, "sessions", lambda: self.metrics.samples(name, active, _SESSIONS, _METRIC_MAX_AGE))
-        reach = self.reach
-        if options.reach and reach is not None and cluster.hsms:
-            yield _FactQuery(name, "reach", lambda: reach(cluster))
+        if options.reach and any(entry.source for entry in self.context.clients) and cluster.hsms:
+            yield _FactQuery(name, "reach", lambda: reach(self.connection, cluster))
 
     def _certificates(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
         """Each certificate of the cluster, and the customer CA's."""
         texts = {name.replace("_", " "): getattr(cluster.certificates, name) for name in _CERTIFICATES}
-        texts["customer CA"] = self.customer_ca() if cluster.certificates.cluster else None
+        texts["customer CA"] = self._customer_ca() if cluster.certificates.cluster else None
         for what, text in texts.items():
             if text:
-                yield CertificateExpiry(what=what, expires=self.certificate_checker.describe(text).expires)
+                yield CertificateExpiry(what=what, expires=self.use(CertificateChecker).describe(text).expires)
 
     def _coverage(self, cluster: Cluster, levels: frozenset[EvidenceLevel], until: float) -> CoverageReport:
         report = self.evidence.check(cluster, levels, deadline=until)
-        remember(self.history, cluster.cluster_id, seen_in(report), self.clock.now())
+        remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
         return report
 
     def _last_check(self, cluster_id: str) -> LastCheck | None:
-        checks = self.history.checks(cluster_id, self.clock.now() - RECENT)
+        checks = self.connection.history.checks(cluster_id, self.clock.now() - RECENT)
         if not checks:
             return None
         last = checks[-1]
         return LastCheck(at=last.at, verdict=last.verdict, says=last.says, well=last.well)
+
+    def _customer_ca(self) -> str | None:
+        """The customer CA's certificate; None where the context names none.
+
+        Raises:
+            Unreachable: it cannot be read.
+        """
+        path = self.context.customer_ca
+        if path is None:
+            return None
+        try:
+            return read_certificates(path)
+        except OSError as error:
+            raise Unreachable(str(path), error.strerror or str(error), "hsmctl config check") from error
 
 
 def _operations_of(cluster_id: str, read: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:

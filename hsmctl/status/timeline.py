@@ -8,16 +8,13 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.ports import CallerIdentity, ControlPlane
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, within
-from hsmctl.base.ports import Clock
-from hsmctl.change.ports import Journal
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cluster.ports import AuditLog
-from hsmctl.status.ports import CloudTrail, CloudTrailEvents
-from hsmctl.status.rules.journal_events import of_journal
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.connection import Service
+from hsmctl.status.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
 from hsmctl.status.rules.timeline import (
     CLOUDTRAIL_DELAY,
     CloudTrailEvent,
@@ -27,6 +24,7 @@ from hsmctl.status.rules.timeline import (
     TimelineEvent,
     changes_by_others,
     is_about,
+    of_journal,
     of_stream,
     of_trail,
     timeline,
@@ -65,16 +63,8 @@ class _SourceQuery:
         return f"{self.source} {self.name}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TimelineService:
+class Timelines(Service):
     """The history of the clusters of one region."""
-
-    clock: Clock
-    plane: ControlPlane
-    trail: CloudTrail
-    audit: AuditLog
-    journal: Journal
-    identity: CallerIdentity
 
     def collect(self, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
         """The events of a cluster between two times; what is silent after `seconds` counts as not read.
@@ -120,8 +110,8 @@ class TimelineService:
         return replace(plan, warnings=(*plan.warnings, *more))
 
     def _changes_by_others(self, cluster_id: str, now: datetime) -> tuple[CloudTrailEvent, ...]:
-        events = self.trail.of_service(now - RECENT, now).events
-        return changes_by_others(events, cluster_id, self.identity.caller().arn)
+        events = self.use(AwsCloudTrail).of_service(now - RECENT, now).events
+        return changes_by_others(events, cluster_id, self.account.caller().arn)
 
     def _read(self, places: Sequence[_SourceQuery], deadline: float) -> list[tuple[_SourceEvents, SourceRead]]:
         told = []
@@ -135,7 +125,7 @@ class TimelineService:
         return told
 
     def _cloudhsm_events(self, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        recorded = self.trail.of_service(since, until)
+        recorded = self.use(AwsCloudTrail).of_service(since, until)
         found = [event for event in recorded.events if is_about(event, cluster_id, recorded.events)]
         happenings = [of_trail(event, cluster_id, EventSource.CLOUDTRAIL) for event in found]
         return _SourceEvents(happenings, self._gap_remark(recorded, since))
@@ -158,14 +148,14 @@ class TimelineService:
         )
 
     def _resource_events(self, name: str, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        recorded = self.trail.of_resource(name, since, until)
+        recorded = self.use(AwsCloudTrail).of_resource(name, since, until)
         # CloudHSM's own events about an interface are already in the list.
         found = [event for event in recorded.events if not event.read_only and event.service != "cloudhsm"]
         happenings = [of_trail(event, cluster_id, EventSource.NETWORK) for event in found]
         return _SourceEvents(happenings, self._gap_remark(recorded, since))
 
     def _stream_queries(self, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        names = self.audit.streams(cluster_id, since)
+        names = self.use(AwsAuditLog).streams(cluster_id, since)
         return _SourceEvents(
             more_queries=[
                 _SourceQuery(EventSource.AUDIT, name, partial(self._stream_events, cluster_id, name, since, until))
@@ -174,7 +164,7 @@ class TimelineService:
         )
 
     def _stream_events(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        logged = self.audit.entries(cluster_id, hsm_id, since, until)
+        logged = self.use(AwsAuditLog).entries(cluster_id, hsm_id, since, until)
         remark = f"{logged.unreadable} events are not audit entries" if logged.unreadable else ""
         return _SourceEvents(list(of_stream(hsm_id, logged.entries, self.clock.now())), remark)
 

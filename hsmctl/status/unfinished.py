@@ -4,36 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import TypeVar
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.aws.ports import ControlPlane
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
-from hsmctl.base.settings import Context
-from hsmctl.change.operations import Operations
-from hsmctl.change.rules.left_behind import drill_of
 from hsmctl.change.rules.operation import Operation, OperationState
-from hsmctl.status.rules.unfinished import UnfinishedWork, of_error, of_interrupted
+from hsmctl.connection import Service
+from hsmctl.status.rules.drill_leftovers import drill_of, leftovers
+from hsmctl.status.rules.unfinished import UnfinishedWork, of_error, of_interrupted, of_remains
 
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UnfinishedService:
+class UnfinishedWorkFinder(Service):
     """Reads the journal, and asks AWS only about what it finds there."""
-
-    context: Context
-    plane: Callable[[], ControlPlane]
-    """Fails in a context that has only tokens."""
-    operations: Operations
-    remains: Callable[[Sequence[Operation]], Sequence[UnfinishedWork]]
-    """What those of the operations left in AWS that are drills and have ended."""
 
     def interrupted(self, every: Sequence[Operation] | None = None) -> list[Operation]:
         """The open operations of all accounts that no process is running."""
-        service = self.operations
+        service = self.connection.operations
         found = [each for each in (service.all() if every is None else every) if each.state is OperationState.OPEN]
         # Operations that create clusters share a lock. Its holder runs the one that has written last.
         last = {each.plan.target: each for each in sorted(found, key=_written)}
@@ -44,9 +33,9 @@ class UnfinishedService:
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """All unfinished work; what cannot be read in time is an entry that says so."""
-        deadline = self.operations.clock.monotonic() + seconds
+        deadline = self.clock.monotonic() + seconds
         try:
-            every = self._in_time(self.operations.all, "the journal", deadline)
+            every = self._in_time(self.connection.operations.all, "the journal", deadline)
             idle = self._in_time(lambda: self.interrupted(every), "the journal", deadline)
         except HsmctlError as error:
             return (of_error("operations", error),)
@@ -54,17 +43,17 @@ class UnfinishedService:
         if not self._ours([each for each in every if _is_abandoned_drill(each)], deadline):
             return found
         try:
-            return *found, *self._in_time(lambda: self.remains(every), "CloudHSM", deadline)
+            return *found, *self._in_time(lambda: self._remains(every), "CloudHSM", deadline)
         except HsmctlError as error:
             return *found, of_error("what drills left", error)
 
     def beside_probes(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """The unfinished work that the probe of no cluster shows."""
-        deadline, found = self.operations.clock.monotonic() + seconds, self.read(seconds)
+        deadline, found = self.clock.monotonic() + seconds, self.read(seconds)
         probed: set[str] = set()
         if any(each.target for each in found):
             with suppress(HsmctlError):  # then probes show nothing either
-                clusters = self._in_time(lambda: self.plane().clusters(self.context.clusters), "CloudHSM", deadline)
+                clusters = self._in_time(lambda: self.plane.clusters(self.context.clusters), "CloudHSM", deadline)
                 probed = {each.cluster_id for each in clusters if each.state is not ClusterState.DELETED}
         return tuple(each for each in found if each.target not in probed)
 
@@ -72,13 +61,22 @@ class UnfinishedService:
         """Those of this account and region, and those without an account; of any where ours is unknown."""
         here, account = list(found), self.context.account_id
         with suppress(HsmctlError):
-            here = [each for each in found if not each.plan.account or each.plan.region in ("", self.plane().region)]
+            here = [each for each in found if not each.plan.account or each.plan.region in ("", self.plane.region)]
             if account is None and any(each.plan.account for each in here):
-                account = self._in_time(self.operations.identity.caller, "STS", deadline).account
+                account = self._in_time(self.account.caller, "STS", deadline).account
         return [each for each in here if account is None or each.plan.account in ("", account)]
 
     def _in_time(self, read: Callable[[], T], source: str, deadline: float) -> T:
-        return within(read, source, clock=self.operations.clock, deadline=deadline)
+        return within(read, source, clock=self.clock, deadline=deadline)
+
+    def _remains(self, operations: Sequence[Operation]) -> list[UnfinishedWork]:
+        """What the journal's drills left, as `recovery clean` finds it."""
+        clusters = {each.cluster_id: each for each in self.plane.clusters()}
+        return [
+            of_remains(each.cluster_id, each.drill, clusters.get(each.cluster_id), each.operation.updated_at)
+            for each in leftovers([*clusters.values()], self.plane.backups(), operations)
+            if each.operation and not each.resume
+        ]
 
 
 def _written(operation: Operation) -> float:

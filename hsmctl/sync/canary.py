@@ -7,16 +7,14 @@ read again just before. If a run is interrupted or killed, the next run there de
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
-from hsmctl.change.ports import Journal, Locks
-from hsmctl.sync.replica_check import SyncService
-from hsmctl.token.ports import Login, Tokens
+from hsmctl.connection import Service
+from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.replica import Inventory, Replica
 
@@ -52,19 +50,8 @@ class CanaryRun:
     """Labels of test keys that could not be destroyed; the next run tries again."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CanaryService:
+class Canaries(Service):
     """Creates test keys and waits for their replication."""
-
-    clock: Clock
-    journal: Journal
-    tokens: Tokens
-    login: Callable[[Replica], Login]
-    sync: SyncService
-    locks: Locks
-    """One run at a time on this machine, so that no run destroys the keys of another."""
-    any_user: bool = False
-    """Whether a user with other keys can create test keys, as in the lab."""
 
     def fly(self, replicas: Sequence[Replica], *, count: int, seconds: float) -> CanaryRun:
         """Create `count` test keys one after the other, each on another replica, and destroy them.
@@ -73,7 +60,7 @@ class CanaryService:
             Conflict: no replica can be read, or another run is active.
             Denied: the user has other keys; outside the lab a separate crypto user is needed.
         """
-        with self.locks.hold("canary"):
+        with self.connection.locks.hold("canary"):
             return self._run(replicas, count, seconds)
 
     def _run(self, replicas: Sequence[Replica], count: int, seconds: float) -> CanaryRun:
@@ -89,9 +76,9 @@ class CanaryService:
 
     def _check_user(self, replica: Replica) -> None:
         """Refuse a user who has other keys, because a mistake could destroy them."""
-        if self.any_user:
+        if self.connection.in_lab:
             return
-        with self.tokens.open(replica, self.login(replica), self.clock.monotonic() + 30) as token:
+        with self.connection.tokens.open(replica, self.connection.login(replica), self.clock.monotonic() + 30) as token:
             inventory = token.inventory()
         others = sum(not key.identity.label.startswith(LABEL.encode()) for key in inventory.keys)
         if others:
@@ -105,11 +92,11 @@ class CanaryService:
         """Create one test key, wait for its replication and destroy it."""
         name = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
         spec = KeySpec(kind=KeyKind.AES, size="256", label=name.label, key_id=name.key_id)
-        login, began = self.login(maker), self.clock.monotonic()
-        where = {"on": maker.name, "place": maker.realm or maker.name}
+        login, began = self.connection.login(maker), self.clock.monotonic()
+        where = {"on": maker.name, "place": maker.cluster_id or maker.name}
         self.journal.append(_MADE, {"label": name.label.hex(), "id": name.key_id.hex(), **where})
         try:
-            with self.tokens.open(maker, login, began + seconds) as token:
+            with self.connection.tokens.open(maker, login, began + seconds) as token:
                 token.generate(spec)
             missing = self._missing(name, replicas, began + seconds)
             took = None if missing else self.clock.monotonic() - began
@@ -123,7 +110,7 @@ class CanaryService:
             left = max(0.5, deadline - self.clock.monotonic())
             seen = {
                 reading.replica.name
-                for reading in self.sync.readings(replicas, seconds=left)
+                for reading in self.use(ReplicaChecks).readings(replicas, seconds=left)
                 if isinstance(reading.outcome, Ok) and _matching(reading.outcome.value, name)
             }
             missing = tuple(replica.name for replica in replicas if replica.name not in seen)
@@ -140,7 +127,7 @@ class CanaryService:
     def _leftovers(self, replicas: Sequence[Replica]) -> list[Identity]:
         """The journaled test keys that may still exist on these replicas, oldest first."""
         # Older records have no place.
-        places = {None, *(replica.realm or replica.name for replica in replicas)}
+        places = {None, *(replica.cluster_id or replica.name for replica in replicas)}
         owed: dict[Identity, None] = {}
         for record in self.journal.records():
             if record.get("kind") in (_MADE, _GONE) and record.get("place") in places:
@@ -157,7 +144,7 @@ class CanaryService:
         for replica in replicas:
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
-                with self.tokens.open(replica, self.login(replica), halfway) as token:
+                with self.connection.tokens.open(replica, self.connection.login(replica), halfway) as token:
                     for key in _matching(token.inventory(), name):
                         found = True
                         token.objects.destroy(key)
@@ -165,7 +152,7 @@ class CanaryService:
                 gone = False
         gone = gone and not any(
             isinstance(reading.outcome, Failed) or _matching(reading.outcome.value, name)
-            for reading in self.sync.readings(replicas, seconds=end - self.clock.monotonic())
+            for reading in self.use(ReplicaChecks).readings(replicas, seconds=end - self.clock.monotonic())
         )
         if gone:
             self.journal.append(_GONE, {"label": name.label.hex(), "id": name.key_id.hex()})

@@ -8,21 +8,20 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.aws.ports import Metrics
+from hsmctl.aws.metrics import Metrics
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
-from hsmctl.cluster.ports import AuditLog
-from hsmctl.cluster.rules.missed_changes import missed
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.safety_checks import UNHEALTHY
-from hsmctl.host.cli_hosts import ConsoleService
-from hsmctl.host.cli_ports import Console
+from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import Role
 from hsmctl.sync.known_problems import remember
 from hsmctl.sync.rules.cluster_evidence import (
@@ -34,14 +33,14 @@ from hsmctl.sync.rules.cluster_evidence import (
     EvidenceLevel,
     EvidenceSeverity,
 )
+from hsmctl.sync.rules.cluster_findings import differs_throughout, latest
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge, words
 from hsmctl.sync.rules.known_problems import seen_in
-from hsmctl.sync.rules.metric_counts import differs_throughout, latest
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
-    from hsmctl.sync.ports import History
-    from hsmctl.sync.rules.history import PastCheck
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.state.rules.past_check import PastCheck
 
 _logger = logging.getLogger(__name__)
 _SPAN = timedelta(minutes=15)
@@ -57,17 +56,21 @@ _LAST_SECONDS, _LAST_PART = 2.0, 0.15
 _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EvidenceService:
+class ClusterChecks(Service):
     """Checks clusters whose HSMs cannot be read one by one."""
 
-    clock: Clock
-    console: ConsoleService
-    metrics: Callable[[], Metrics]
-    audit: Callable[[], AuditLog]
-    login: Callable[[], Login | None]
-    """The crypto user of the context, None if it has none."""
-    history: Callable[[], History]
+    def __init__(
+        self, connection: Connection, *, login: Callable[[], Login | None] | None = None, metrics: Metrics | None = None
+    ) -> None:
+        """By default the context's crypto user logs in, and each cluster's metrics are read by themselves."""
+        super().__init__(connection)
+        self.login = login or connection.checking_login
+        self._metrics = metrics
+
+    @property
+    def metrics(self) -> Metrics:
+        """CloudWatch's metrics of HSMs."""
+        return self._metrics or self.use(AwsMetrics)
 
     def check_and_record(
         self,
@@ -78,9 +81,9 @@ class EvidenceService:
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         report = self.check(cluster, levels, host, deadline)
-        remember(self.history(), cluster.cluster_id, seen_in(report), self.clock.now())
+        remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
         try:
-            self.history().record(_past(report, self.clock.now()), frozenset())
+            self.connection.history.record(_past(report, self.clock.now()), frozenset())
         except (Unreachable, Conflict) as error:
             _logger.warning("the check was not recorded in the history: %s", error)
         return report
@@ -147,7 +150,7 @@ class EvidenceService:
     def _with_health(self, evidence: ClusterEvidence) -> ClusterEvidence:
         """Add the HSMs that CloudWatch reports as unhealthy, if it can be read."""
         try:
-            samples = self.metrics().samples(evidence.cluster_id, evidence.active, UNHEALTHY, _SPAN)
+            samples = self.metrics.samples(evidence.cluster_id, evidence.active, UNHEALTHY, _SPAN)
         except HsmctlError as error:
             _logger.info("%s was not read: %s", UNHEALTHY, error)
             return evidence
@@ -157,7 +160,7 @@ class EvidenceService:
         """Add the changes that are missing in an HSM's audit log, if the logs can be read."""
         now = self.clock.now()
         try:
-            audit = self.audit()
+            audit = self.use(AwsAuditLog)
             logs = {
                 hsm_id: audit.entries(evidence.cluster_id, hsm_id, now - _TRACE, now).entries
                 for hsm_id in audit.streams(evidence.cluster_id, now - _TRACE)
@@ -178,13 +181,13 @@ class EvidenceService:
         )
         has_anchors = cluster.hsm_type != _FIRST_TYPE
         try:
-            with self.console.open(cluster.cluster_id, None) as console:
+            with self.connection.console.open(cluster.cluster_id, None) as console:
                 evidence = _reported(evidence, console, anchors=has_anchors)
                 return self._enforcement(evidence, console) if has_anchors else replace(evidence, enforcement="none")
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.HOST, error)
 
-    def _enforcement(self, evidence: ClusterEvidence, console: Console) -> ClusterEvidence:
+    def _enforcement(self, evidence: ClusterEvidence, console: CliConsole) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
             login = self.login()
@@ -198,7 +201,7 @@ class EvidenceService:
     def _control(self, evidence: ClusterEvidence) -> ClusterEvidence:
         """Add CloudWatch's counts of keys and users on each HSM."""
         try:
-            read = self.metrics().samples
+            read = self.metrics.samples
             samples = {name: read(evidence.cluster_id, evidence.active, name, _SPAN) for name in _METRICS}
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.CONTROL, error)
@@ -210,13 +213,13 @@ class EvidenceService:
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted."""
         try:
-            with self.console.open(evidence.cluster_id, host) as console:
+            with self.connection.console.open(evidence.cluster_id, host) as console:
                 evidence = _reported(evidence, console, anchors=has_anchors)
                 return self._keys(evidence, console, anchors=has_anchors) if EvidenceLevel.LOGIN in levels else evidence
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.HOST, error)
 
-    def _keys(self, evidence: ClusterEvidence, console: Console, *, anchors: bool) -> ClusterEvidence:
+    def _keys(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
         """Add the keys that the crypto user can see, and whether mTLS is enforced."""
         try:
             login = self.login()
@@ -254,7 +257,7 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
 
 def _past(report: CoverageReport, at: datetime) -> PastCheck:
     """The history entry of a check; it names the worst finding."""
-    from hsmctl.sync.rules.history import PastCheck
+    from hsmctl.state.rules.past_check import PastCheck
 
     says = words(report.verdict, [finding.severity for finding in report.findings], partial=report.partial)
     worst = next((f": {finding.sentence}" for finding in report.findings), "")
@@ -282,7 +285,7 @@ def _traceable(finding: CoverageFinding) -> bool:
     return finding.severity is EvidenceSeverity.DRIFT and finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
 
 
-def _reported(evidence: ClusterEvidence, console: Console, *, anchors: bool) -> ClusterEvidence:
+def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
     """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
     evidence = replace(evidence, host=console.host, connected=len(console.hsms()), users=console.users())
     try:

@@ -8,10 +8,11 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.sync.rules.known_problems import KnownProblem, Seen
+from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.sync.rules.known_problems import Seen
 
 if TYPE_CHECKING:
-    from hsmctl.sync.ports import History
+    from hsmctl.state.io.history_file import History
 
 _logger = logging.getLogger(__name__)
 

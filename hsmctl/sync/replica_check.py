@@ -1,22 +1,38 @@
-"""Reads all replicas in parallel and compares their keys; with proofs, every key that may be used is used once."""
+"""Reads all replicas in parallel and compares their keys; with proofs, every key that may be used is used once.
+
+A slow replica does not delay the others: they are compared after half of the time limit, so that there is time for the
+second reading.
+"""
 
 from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import timedelta
-from typing import TYPE_CHECKING
+from functools import cached_property
+from typing import TYPE_CHECKING, Protocol
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, Unreachable
-from hsmctl.base.fanout import each
-from hsmctl.base.ports import Clock
+from hsmctl.base.evidence import Ok, Outcome
+from hsmctl.base.fanout import FanOut, each, late
 from hsmctl.base.text_format import counted
-from hsmctl.sync.ports import History
-from hsmctl.sync.rules.comparison import Report
-from hsmctl.token.ports import Login, SignatureVerifier, Token, Tokens
-from hsmctl.token.rules.proof import NONCE_BYTES, USES_PER_SECOND, ProofPermission, refusals, refused, usable
+from hsmctl.connection import Service
+from hsmctl.sync.rules.comparison import Report, compare
+from hsmctl.sync.rules.confirmation import (
+    GRACE,
+    KeyOnReplica,
+    accusations,
+    differing_replicas,
+    replicas_to_compare,
+    standing,
+    with_proofs,
+)
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.login import Login
+from hsmctl.token.rules.proof import NONCE_BYTES, USED, USES_PER_SECOND, ProofPermission, refusals, refused, usable
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 if TYPE_CHECKING:
@@ -25,22 +41,18 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SyncService:
+class ReplicaChecks(Service):
     """Checks whether replicas hold the same keys."""
 
-    clock: Clock
-    tokens: Tokens
-    login: Callable[[Replica], Login]
-    """The crypto user for a replica."""
-    permission: ProofPermission
-    """The keys that may be used for proofs."""
-    verifier: Callable[[], SignatureVerifier]
-    """Called only for checks with proofs."""
-    history: History | None = None
-    """The history of checks, if there is one."""
-    grace: timedelta = timedelta(0)
-    """How long a new key may be missing on some replicas."""
+    @cached_property
+    def permission(self) -> ProofPermission:
+        """The keys that may be used for a proof: all of the lab's."""
+        return ProofPermission(everything=self.connection.in_lab, patterns=self.context.deep_allow)
+
+    @cached_property
+    def grace(self) -> timedelta:
+        """How long a new key may take to reach every HSM; in the lab none is late."""
+        return timedelta(0) if self.connection.in_lab else GRACE
 
     def nonce(self) -> bytes:
         """The random number that the keys of one run use.
@@ -75,7 +87,7 @@ class SyncService:
 
         They are collected before the time limit starts, so that a prompt or a keyring is asked once.
         """
-        return {replica.name: self.login(replica) for replica in replicas if not replica.absent}
+        return {replica.name: self.connection.login(replica) for replica in replicas if not replica.absent}
 
     def read(
         self, replica: Replica, logins: Mapping[str, Login], deadline: float, nonce: bytes | None = None
@@ -87,14 +99,15 @@ class SyncService:
         """
         if replica.absent:
             raise Unreachable(replica.name, replica.absent, "hsmctl hsm list")
-        with self.tokens.open(replica, logins[replica.name], deadline) as token:
+        with self.connection.tokens.open(replica, logins[replica.name], deadline) as token:
             return self._prove(token, replica, nonce, deadline) if nonce else token.inventory()
 
     def signatures(self, nonce: bytes) -> Signatures:
         """The verifier for proofs that were made with this nonce."""
+        from hsmctl.token.io.ecdsa import SignatureVerifier
         from hsmctl.token.signature_checks import Signatures
 
-        return Signatures(self.verifier(), nonce)
+        return Signatures(SignatureVerifier(), nonce)
 
     def check(
         self,
@@ -108,23 +121,19 @@ class SyncService:
 
         With a nonce, the keys that may be used are used. `heard` is called with the first reading of each replica.
         """
-        from hsmctl.sync.confirmed_check import check_twice
-
         return self._remembered(check_twice(self, replicas, seconds, nonce, heard))
 
     def _remembered(self, report: Report) -> Report:
         """Mark new keys as healing and record the check. Without a history no key counts as new."""
-        if self.history is None:
-            return report
         from hsmctl.sync.rules.confirmation import with_new_keys
         from hsmctl.sync.rules.history import past, scope
 
         now = self.clock.now()
         try:
-            appeared = self.history.appeared(scope(report)) if report.differences and self.grace else {}
+            appeared = self.connection.history.appeared(scope(report)) if report.differences and self.grace else {}
             found = with_new_keys(report, appeared, now, self.grace)
             if len(found.unreadable) < len(found.readings):
-                self.history.record(past(found, now), frozenset(row.identity for row in found.rows))
+                self.connection.history.record(past(found, now), frozenset(row.identity for row in found.rows))
         except (Unreachable, Conflict) as error:
             _logger.warning("the check was not recorded in the history: %s", error)
             return report
@@ -136,10 +145,12 @@ class SyncService:
         Raises:
             Unreachable: there is too little time to use all of them.
         """
+        from hsmctl.token.io.ecdsa import SignatureVerifier
+
         if self.permission.everything:
             return token.prove(nonce)
         untouched = token.prove(nonce, only=())
-        why = refusals(replica, untouched, self.permission, self.verifier().certify)
+        why = refusals(replica, untouched, self.permission, SignatureVerifier().certify)
         allowed = usable(untouched) - set(why)
         needed = len(allowed) / USES_PER_SECOND
         if self.clock.monotonic() + needed > deadline:
@@ -149,3 +160,144 @@ class SyncService:
                 "set a longer --timeout",
             )
         return refused(token.prove(nonce, allowed, USES_PER_SECOND), why)
+
+
+MAX_READS = 3
+"""How often one check can read the same replica."""
+
+
+class ReplicaReader(Protocol):
+    """Reads replicas; implemented by `ReplicaChecks`."""
+
+    @property
+    def clock(self) -> Clock:
+        """The clock for time limits."""
+        ...
+
+    def logins(self, replicas: Sequence[Replica]) -> Mapping[str, Login]:
+        """The login for each replica that can be read, by its name."""
+        ...
+
+    def read(self, replica: Replica, logins: Mapping[str, Login], deadline: float, nonce: bytes | None) -> Inventory:
+        """Read one replica.
+
+        Raises:
+            HsmctlError: why it could not be read.
+        """
+        ...
+
+    def signatures(self, nonce: bytes) -> Signatures:
+        """The verifier for proofs that were made with this nonce."""
+        ...
+
+
+def check_twice(
+    reader: ReplicaReader,
+    replicas: Sequence[Replica],
+    seconds: float,
+    nonce: bytes | None,
+    heard: Callable[[Reading], object],
+) -> Report:
+    """Read and compare replicas, and confirm every difference by a second reading."""
+    logins = reader.logins(replicas)
+    began = reader.clock.monotonic()
+    deadline = began + seconds
+    run = _Check(reader, replicas, logins, deadline, nonce)
+    fan = FanOut(replicas, lambda replica: run.read(replica, nonce), reader.clock)
+    twice: frozenset[KeyOnReplica] = frozenset()
+    for moment in (began + seconds / 2, deadline):
+        for place, outcome in fan.outcomes(moment):
+            heard(reading := run.add_first(place, outcome))
+            if reader.clock.monotonic() < moment:
+                run.foresee(reading)
+        twice |= run.confirmed(twice)
+    return standing(run.report(), twice)
+
+
+class _Check:
+    """The readings of one check so far."""
+
+    def __init__(
+        self,
+        reader: ReplicaReader,
+        replicas: Sequence[Replica],
+        logins: Mapping[str, Login],
+        deadline: float,
+        nonce: bytes | None,
+    ) -> None:
+        self._reader = reader
+        self._replicas = replicas
+        self._logins = logins
+        self._deadline = deadline
+        self._nonce = nonce
+        self._found: dict[int, Reading] = {}
+        self._report: Report | None = None
+        self._asked: list[Replica] = []
+        self._uses = 0
+
+    @cached_property
+    def _signatures(self) -> Signatures | None:
+        """The verifier of proofs; None in a check without proofs."""
+        return self._reader.signatures(self._nonce) if self._nonce else None
+
+    def read(self, replica: Replica, nonce: bytes | None = None) -> Inventory:
+        """Read one replica. Failed attempts count as well."""
+        if not replica.absent:
+            self._asked.append(replica)
+        return self._reader.read(replica, self._logins, self._deadline, nonce)
+
+    def add_first(self, place: int, outcome: Outcome[Inventory]) -> Reading:
+        """Store the first result of a replica."""
+        if isinstance(outcome, Ok) and self._signatures:
+            self._uses += sum(key.proof is not None and key.proof.kind in USED for key in outcome.value.keys)
+        return self._store(place, outcome)
+
+    def foresee(self, reading: Reading) -> None:
+        """Verify the signatures of a reading while other replicas are still being read."""
+        if self._signatures:
+            self._signatures.foresee(reading)
+
+    def _store(self, place: int, outcome: Outcome[Inventory]) -> Reading:
+        self._report = None
+        self._found[place] = Reading(self._replicas[place], outcome)
+        return self._found[place]
+
+    def report(self) -> Report:
+        """Compare the readings so far. A replica without an answer counts as unreadable."""
+        if self._report is None:
+            found = [self._found.get(place, Reading(each, late(each))) for place, each in enumerate(self._replicas)]
+            report = compare(self._signatures.settled(found) if self._signatures else found)
+            self._report = replace(report, reads=len(self._asked), uses=self._uses)
+        return self._report
+
+    def confirmed(self, known: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
+        """Read the replicas with differences again, then one replica that holds each key. Returns what is confirmed."""
+        report = self.report()
+        before = accusations(report)
+        if before <= frozenset(known):
+            return frozenset()
+        suspects = differing_replicas(report)
+        again = self._read_again(suspects)
+        if not self._read_again(replicas_to_compare(report) - suspects) >= replicas_to_compare(report) - suspects:
+            return frozenset()
+        after = accusations(self.report())
+        return frozenset((name, place) for name, place in before & after if place in again)
+
+    def _read_again(self, places: Collection[int]) -> frozenset[int]:
+        """Read replicas again. Returns the indexes of those that answered, or failed, in time."""
+        targets = sorted(places)
+        fan = FanOut([self._replicas[place] for place in targets], self.read, self._reader.clock)
+        seen = set()
+        for number, outcome in fan.outcomes(self._deadline):
+            if isinstance(outcome, Ok) or self._reader.clock.monotonic() < self._deadline:
+                place = targets[number]
+                self._store(place, self._with_first_proofs(place, outcome))
+                seen.add(place)
+        return frozenset(seen)
+
+    def _with_first_proofs(self, place: int, outcome: Outcome[Inventory]) -> Outcome[Inventory]:
+        """The new result with the proofs of the first one."""
+        before = self._found[place].outcome
+        if isinstance(outcome, Ok) and isinstance(before, Ok):
+            return Ok(with_proofs(outcome.value, before.value))
+        return outcome

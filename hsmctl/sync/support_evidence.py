@@ -18,9 +18,9 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.json_encoding import encoded
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report
-from hsmctl.sync.rules.history import PastCheck
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Reading
 

@@ -28,7 +28,7 @@ def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
             name=hsm.hsm_id,
             group=hsm.zone,
             address=f"tls:{hsm.address}:{LAB_PORT}",
-            realm=cluster.cluster_id,
+            cluster_id=cluster.cluster_id,
             absent=f"it is {hsm.state}" if hsm.state is joining else "",
             hsm_type=cluster.hsm_type,
         )
@@ -49,7 +49,7 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
             "add [[context.NAME.tokens]] to the configuration: hsmctl config init shows how",
         )
     return tuple(
-        Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), realm=entry.cluster)
+        Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)
         for entry in context.tokens
     )
 

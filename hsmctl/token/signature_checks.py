@@ -10,12 +10,15 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache, partial
+from typing import TYPE_CHECKING
 
 from hsmctl.base.evidence import Ok
-from hsmctl.token.ports import SignatureVerifier
 from hsmctl.token.rules.key import Key, ProofKind
 from hsmctl.token.rules.proof import verify_ahead, verify_signatures
 from hsmctl.token.rules.replica import Inventory, Reading
+
+if TYPE_CHECKING:
+    from hsmctl.token.io.ecdsa import SignatureVerifier
 
 
 class Signatures:

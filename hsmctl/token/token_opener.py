@@ -10,12 +10,13 @@ from dataclasses import dataclass
 from functools import cache
 from typing import TypeVar
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
-from hsmctl.base.ports import Clock
-from hsmctl.token.ports import Login, Token, Tokens
+from hsmctl.token.io.agent_tokens import Token, Tokens
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
-from hsmctl.token.rules.missing_mechanisms import UNSUPPORTED, explain_missing
+from hsmctl.token.rules.mechanism import UNSUPPORTED, explain_missing
 from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import LOST
@@ -144,13 +145,13 @@ def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead:
 
 def permanent_identity(replica: Replica, token: Token) -> str:
     """The token's permanent identity (`Replica.lasting`), by its serial number if it is not part of a cluster."""
-    return replica.lasting("" if replica.realm else token.objects.describe().serial)
+    return replica.lasting("" if replica.cluster_id else token.objects.describe().serial)
 
 
 def exact_identity(replica: Replica, token: Token) -> str:
     """As `permanent_identity`; a token without a serial number, such as NSS, is identified by its address."""
     known = permanent_identity(replica, token)
-    return f"the address {_address_digest(replica.address)}" if known == replica.name != replica.realm else known
+    return f"the address {_address_digest(replica.address)}" if known == replica.name != replica.cluster_id else known
 
 
 @cache

@@ -41,7 +41,7 @@ def argument_values(place: CompletingScreen, takes: ArgumentKind) -> Sequence[st
         case ArgumentKind.ZONE:
             return sorted(place.cluster.subnets) if place.cluster else ()
         case ArgumentKind.TIME:
-            return ("1h", "24h", "7d", "30d", f"{place.survey.hsmctl.clock.now():%Y-%m-%dT%H:%M}")
+            return ("1h", "24h", "7d", "30d", f"{place.survey.connection.clock.now():%Y-%m-%dT%H:%M}")
         case ArgumentKind.SECONDS:
             return ("5", "15", "30", "60", "off")
         case ArgumentKind.CONTEXT:
@@ -58,9 +58,9 @@ def argument_values(place: CompletingScreen, takes: ArgumentKind) -> Sequence[st
             return sorted({key.identity.key_id.hex() for key in _keys(place) if key.identity.key_id})
         case ArgumentKind.TOKEN:
             hsms = place.cluster.hsms if place.cluster else ()
-            return [*(each.name for each in place.survey.hsmctl.context.tokens), *(hsm.hsm_id for hsm in hsms)]
+            return [*(each.name for each in place.survey.connection.context.tokens), *(hsm.hsm_id for hsm in hsms)]
         case ArgumentKind.CLIENT:
-            return [each.name for each in place.survey.hsmctl.context.clients]
+            return [each.name for each in place.survey.connection.context.clients]
         case ArgumentKind.BUNDLE:
             return [f"evidence-{place.cluster.cluster_id}-{_moment(place)}.json"] if place.cluster else ()
         case _:
@@ -74,7 +74,7 @@ def _keys(place: CompletingScreen) -> Iterable[Key]:
 
 
 def _moment(place: CompletingScreen) -> str:
-    return f"{place.survey.hsmctl.clock.now():%Y%m%dT%H%M%SZ}"
+    return f"{place.survey.connection.clock.now():%Y%m%dT%H%M%SZ}"
 
 
 def _clusters(place: CompletingScreen) -> Iterable[str]:

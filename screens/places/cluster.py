@@ -172,10 +172,10 @@ class ClusterScreen(ClusterPlaceScreen):
     @work(group="story", exclusive=True)
     async def ask_story(self) -> None:
         """Read the events of the last day in the background."""
-        facade, name, runs = self.survey.hsmctl, self._cluster.cluster_id, self.survey.estate.runs
+        connection, name, runs = self.survey.connection, self._cluster.cluster_id, self.survey.estate.runs
         try:
             self._story = await call(
-                lambda: recent_events.read_recent_events(facade, name, runs), seconds=2 * recent_events.SECONDS
+                lambda: recent_events.read_recent_events(connection, name, runs), seconds=2 * recent_events.SECONDS
             )
         except HsmctlError as error:
             self._story = RecentEvents(interrupted=(), timeline=error)
@@ -259,4 +259,4 @@ class ClusterScreen(ClusterPlaceScreen):
         )
 
     def _now(self) -> datetime:
-        return self.survey.hsmctl.clock.now()
+        return self.survey.connection.clock.now()

@@ -17,10 +17,10 @@ from hsmctl.screens.widgets.completion import paths
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer
 from hsmctl.base.errors import Denied
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.cli.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer
 
 if TYPE_CHECKING:
     from hsmctl.screens.places.place import PlaceScreen
@@ -75,7 +75,10 @@ class _FormRun:
 
     async def ask(self, typed: FieldValues, *, at_once: bool) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
-        begin, suggest = context_options(self.survey.hsmctl.context), partial(field_completion, self.place, self.form)
+        begin, suggest = (
+            context_options(self.survey.connection.context),
+            partial(field_completion, self.place, self.form),
+        )
         shown = FormWindow(
             self.form,
             self.filled,
@@ -97,7 +100,7 @@ class _FormRun:
         if self.form.changes and not self.survey.arming.armed:
             raise Denied(" ".join(self.form.path), "changes are not allowed", "type :arm, then open the form again")
         app.approval_file = next(iter(values.get(_APPROVAL, ())), "") or app.approval_file
-        return app.forms.fill(self.survey.hsmctl, self.form, values)
+        return app.forms.fill(self.survey.connection, self.form, values)
 
     def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
         app = self.place.hsmctl_app

@@ -153,7 +153,7 @@ class CommandScreen(Screen[None]):
         """Open a shell on a client host; if there are several, ask which."""
         from hsmctl.screens.client_shell import open_shell
 
-        context = self.survey.hsmctl.context
+        context = self.survey.connection.context
         hosts = [entry for entry in context.clients if entry.host and name in ("", entry.name)]
         if len(hosts) == 1:
             open_shell(self.app, hosts[0], context.ssh_config)

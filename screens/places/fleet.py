@@ -181,5 +181,5 @@ class FleetScreen(OverallScreen):
         if clusters := self.clusters.rows.items:
             from hsmctl.screens.places.overview_panels import Overview
 
-            lines += Overview(clusters, self.estate, self.survey.hsmctl.clock.now()).lines(room - (0, 4))
+            lines += Overview(clusters, self.estate, self.survey.connection.clock.now()).lines(room - (0, 4))
         return with_legend(lines, room.width, room.height)

@@ -43,7 +43,7 @@ def aws_error_lines(error: HsmctlError, survey: ContextSession, width: int) -> I
     yield from note_lines(("▸", TextRole.ACCENT), error.hint or "press r to try again", width)
     yield ()
     steps = [("r", "try again now"), ("hsmctl config show", "show the account, region and profile in use")]
-    if not survey.hsmctl.context.name:
+    if not survey.connection.context.name:
         steps += [("hsmctl config init", "create a configuration file"), _LAB]
     elif survey.lab and isinstance(error, Unreachable):
         steps.append(("hsmctl lab up", "start or repair the lab"))

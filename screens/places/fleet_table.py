@@ -19,9 +19,9 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.state.rules.past_check import USERS
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.known_problems import USERS
 
 
 def worst_first(clusters: Iterable[Cluster], estate: FleetState) -> list[Cluster]:
@@ -40,7 +40,7 @@ def cluster_columns(several: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
     """Return the columns. They read the current data each time they are drawn."""
 
     def now() -> datetime:
-        return several.surveys[0].hsmctl.clock.now()
+        return several.surveys[0].connection.clock.now()
 
     def check(cluster: Cluster) -> SyncCheck:
         return several.estate.check(cluster)
@@ -125,7 +125,7 @@ def _origin_columns(several: SessionGroup) -> Sequence[TableColumn[Cluster]]:
 
     def context(cluster: Cluster) -> str:
         survey = several.of(cluster)
-        return survey.hsmctl.context.name if survey else ""
+        return survey.connection.context.name if survey else ""
 
     def region(cluster: Cluster) -> str:
         return region_word(cluster.region)

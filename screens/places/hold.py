@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from hsmctl.screens.state.background_threads import call
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
+from hsmctl.sync.holds import ClusterHolds
 
 if TYPE_CHECKING:
     from hsmctl.screens.places.place import PlaceScreen
@@ -16,12 +17,12 @@ if TYPE_CHECKING:
 
 async def hold(place: PlaceScreen, reason: str) -> None:
     """Hold the screen's cluster; ask for a reason if none is given."""
-    await _change(place, "hold", reason, lambda: place.survey.hsmctl.hold.put)
+    await _change(place, "hold", reason, lambda: place.survey.connection.use(ClusterHolds).put)
 
 
 async def release(place: PlaceScreen, reason: str) -> None:
     """Release the hold; ask for a reason if none is given."""
-    await _change(place, "release", reason, lambda: place.survey.hsmctl.hold.release)
+    await _change(place, "release", reason, lambda: place.survey.connection.use(ClusterHolds).release)
 
 
 async def _change(place: PlaceScreen, name: str, reason: str, change: Callable[[], Callable[[str, str], Hold]]) -> None:

@@ -141,7 +141,7 @@ class HsmScreen(ClusterPlaceScreen):
 
     def action_since(self, wanted: str = "") -> None:
         """Set the period of the plots and the audit log."""
-        now = self.survey.hsmctl.clock.now()
+        now = self.survey.connection.clock.now()
         try:
             span = now - parse_time(wanted or "1h", now)
         except UsageError as error:
@@ -155,13 +155,13 @@ class HsmScreen(ClusterPlaceScreen):
 
     @property
     def _since(self) -> datetime:
-        return self.survey.hsmctl.clock.now() - self._span
+        return self.survey.connection.clock.now() - self._span
 
     @work(group="history", exclusive=True)
     async def _read_history(self) -> None:
         try:
             self._history = await call(
-                partial(read_history, self.survey.hsmctl, self.cluster, [self._hsm_id], self._since)
+                partial(read_history, self.survey.connection, self.cluster, [self._hsm_id], self._since)
             )
         except HsmctlError as error:
             self._history = error
@@ -170,14 +170,16 @@ class HsmScreen(ClusterPlaceScreen):
     @work(group="paths", exclusive=True)
     async def _read_paths(self) -> None:
         try:
-            self._paths = await read_paths(self.survey.hsmctl, self.cluster)
+            self._paths = await read_paths(self.survey.connection, self.cluster)
         except HsmctlError as error:
             self._paths = error
         self.detail.update()
 
     @work(group="audit", exclusive=True)
     async def _read_log(self) -> None:
-        read = partial(self._tail.continued, self.survey.hsmctl, self._cluster.cluster_id, self._hsm_id, self._since)
+        read = partial(
+            self._tail.continued, self.survey.connection, self._cluster.cluster_id, self._hsm_id, self._since
+        )
         try:
             self._tail = await call(read)
         except HsmctlError as error:

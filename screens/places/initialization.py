@@ -37,12 +37,14 @@ from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
 
+from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import Operation
-from hsmctl.cli.form_fields import FieldValues, Form
-from hsmctl.cluster.rules.initialization import Initialization, InitializationStatus, InitializationStep
+from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.initialization.initialization import Initializations
+from hsmctl.state.rules.initialization import Initialization
 
 _OWN = (
     form_command("first_hsm", "create the first HSM", "hsm", "add"),
@@ -166,14 +168,14 @@ class InitializationScreen(ClusterPlaceScreen):
         return current_step(self._known.standing, self._known.ceremony) if self._known else 0
 
     def _ask(self) -> InitializationState:
-        facade, cluster = self.survey.hsmctl, self.cluster
-        service, name = facade.ceremony, cluster.cluster_id
+        connection, cluster = self.survey.connection, self.cluster
+        service, name = connection.use(Initializations), cluster.cluster_id
         return InitializationState(
             standing=service.standing(cluster),
-            ceremony=service.ceremonies.load(name),
-            transcript=service.ceremonies.transcript(name),
-            interrupted=interrupted_operations(facade, name, self.survey.estate.runs),
-            at=facade.clock.now(),
+            ceremony=service.connection.initializations.load(name),
+            transcript=service.connection.initializations.transcript(name),
+            interrupted=interrupted_operations(connection, name, self.survey.estate.runs),
+            at=connection.clock.now(),
         )
 
     def _verdict(self, width: int) -> list[Spans]:

@@ -9,7 +9,8 @@ from hsmctl.screens.widgets.detail import fact_lines, note_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 from hsmctl.base.marks import Mark
-from hsmctl.cluster.rules.initialization import Initialization, InitializationStatus, InitializationStep
+from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.state.rules.initialization import Initialization
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

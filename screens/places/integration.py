@@ -20,13 +20,15 @@ from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
+from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
-from hsmctl.cli.form_fields import FieldValues, Form
-from hsmctl.integration.rules.finding import CheckedIntegration, IntegrationLevel, summary, worst
+from hsmctl.integration.checks import IntegrationChecks
+from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 
 _SECONDS = 90.0
-_ORDER = list(IntegrationLevel)
+_ORDER = list(FindingLevel)
 _ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} checking the client hosts", TextRole.ACCENT),),)
 _NONE: tuple[Spans, ...] = (
     (("no integrations", TextRole.PLAIN),),
@@ -136,14 +138,16 @@ class IntegrationScreen(PlaceScreen):
 
     @work(group="integrations", exclusive=True)
     async def _check(self) -> None:
-        facade = self.survey.hsmctl
+        connection = self.survey.connection
         checked: Sequence[CheckedIntegration] = ()
         try:
-            checked = await call(lambda: facade.integration.checks.check(seconds=_SECONDS), seconds=2 * _SECONDS)
+            checked = await call(
+                lambda: connection.use(IntegrationChecks).check(seconds=_SECONDS), seconds=2 * _SECONDS
+            )
             self._error = None
         except HsmctlError as error:
             self._error = error
-        self._checked_at = facade.clock.now()
+        self._checked_at = connection.clock.now()
         self.integrations.set_empty_text(error_lines(self._error, self.size.width) if self._error else _NONE)
         self.integrations.show(sorted(checked, key=_rank))
         self.detail.update()

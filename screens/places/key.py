@@ -24,14 +24,15 @@ from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
 
+from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
-from hsmctl.cli.form_fields import FieldValues, Form
-from hsmctl.key.list_and_generate import Listing
+from hsmctl.key.keys import Listing
 from hsmctl.key.rules.lint import lint
-from hsmctl.key.rules.lint_rules import RuleSeverity, Violation
+from hsmctl.key.rules.lint_rules import Violation
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
@@ -45,8 +46,8 @@ _NO_KEY = (
 
 _TOLD = 6
 """Number of keys that a form names; the others are counted."""
-SEVERE = tuple(RuleSeverity)
-SEVERITIES = {RuleSeverity.HIGH: Mark.BAD, RuleSeverity.MEDIUM: Mark.ATTENTION, RuleSeverity.LOW: Mark.ATTRIBUTES}
+SEVERE = (Severity.HIGH, Severity.MEDIUM, Severity.LOW)
+SEVERITIES = {Severity.HIGH: Mark.BAD, Severity.MEDIUM: Mark.ATTENTION, Severity.LOW: Mark.ATTRIBUTES}
 """The symbol of each severity."""
 
 
@@ -185,7 +186,7 @@ class KeyScreen(ClusterPlaceScreen):
         failed: Spans = (sign(Mark.UNREADABLE), (f" refresh failed, d shows details: {self._error}", TextRole.BAD))
         inventory = self._listing.inventory
         total = f" of {inventory.total:,}" if inventory.total is not None else ""
-        when = age(self.survey.hsmctl.clock.now(), inventory.taken_at)
+        when = age(self.survey.connection.clock.now(), inventory.taken_at)
         seen = f"{len(inventory.keys):,}{total} objects as {inventory.user}"
         words = f"{seen} on {self._listing.replica.name}, {when} old"
         picked = len(self.keys_table.marked_items)

@@ -20,11 +20,13 @@ from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
-from hsmctl.cli.form_fields import FieldValues, Form
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key_list import KmsKeyList
 
 SECONDS = 120.0
@@ -121,12 +123,14 @@ class KmsScreen(PlaceScreen):
     @work(group="kms", exclusive=True)
     async def read(self) -> None:
         """Read in the background. Key stores are shown first, because keys take longer and need more rights."""
-        facade = self.survey.hsmctl
+        connection = self.survey.connection
         try:
-            self._stores = await call(lambda: facade.ports.key_stores.all(), seconds=SECONDS)
+            self._stores = await call(lambda: connection.use(AwsKeyStores).all(), seconds=SECONDS)
             self._fill()
-            self._keys = await call(lambda: facade.kms.reader.list(self._stores, imported=True), seconds=SECONDS)
-            self._at, self._error = facade.clock.now(), None
+            self._keys = await call(
+                lambda: connection.use(KmsKeyReader).list(self._stores, imported=True), seconds=SECONDS
+            )
+            self._at, self._error = connection.clock.now(), None
         except HsmctlError as error:
             self._error = error
         self.lines.set_empty_text(error_lines(self._error, self.size.width) if self._error else _NONE)

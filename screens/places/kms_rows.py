@@ -9,8 +9,7 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
-from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.kms.rules.key import KmsKey

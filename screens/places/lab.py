@@ -28,12 +28,14 @@ from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
+from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
-from hsmctl.cli.form_fields import FieldValues, Form
-from hsmctl.lab_client.ports import LabFault, LabFaultKind, LabNode
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode
 
 LAB_SECONDS = 30.0
 """Time limit for a request to the lab."""
@@ -146,7 +148,7 @@ class LabScreen(PlaceScreen):
             await self.ask_line("inject ")
         else:
             fault = self._fault(kind, about[0] if about else None)
-            self.bend(lambda: f"injected {self.survey.hsmctl.lab.faults.inject(fault, None).name}")
+            self.bend(lambda: f"injected {self.survey.connection.use(LabProgram).inject(fault, None).name}")
 
     async def action_clear(self, fault_id: str = "") -> None:
         """Clear one fault, or all."""
@@ -154,7 +156,7 @@ class LabScreen(PlaceScreen):
             await self.ask_line("clear ")
             return
         wanted = None if fault_id == "all" else fault_id
-        self.bend(lambda: f"cleared {counted(len(self.survey.hsmctl.lab.faults.clear(wanted)), 'fault')}")
+        self.bend(lambda: f"cleared {counted(len(self.survey.connection.use(LabProgram).clear(wanted)), 'fault')}")
 
     async def action_play(self, name: str = "") -> None:
         """Play a scenario."""
@@ -168,7 +170,7 @@ class LabScreen(PlaceScreen):
         """Read the lab in the background."""
         try:
             self._world, self._error = await self._ask(), None
-            self._at = self.survey.hsmctl.clock.now()
+            self._at = self.survey.connection.clock.now()
         except HsmctlError as error:
             self._error = error
         self._show()
@@ -194,19 +196,19 @@ class LabScreen(PlaceScreen):
 
     async def _ask(self) -> LabState:
         """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
-        lab, known = self.survey.hsmctl.lab, self._world
+        lab, known = self.survey.connection.use(LabRunner), self._world
         status, kinds, names = await asyncio.gather(
             call(lab.status, seconds=LAB_SECONDS),
-            call(lambda: known.kinds if known else lab.faults.kinds(), seconds=LAB_SECONDS),
-            call(lambda: known.scenarios if known else tuple(lab.faults.scenarios()), seconds=LAB_SECONDS),
+            call(lambda: known.kinds if known else lab.use(LabProgram).kinds(), seconds=LAB_SECONDS),
+            call(lambda: known.scenarios if known else tuple(lab.use(LabProgram).scenarios()), seconds=LAB_SECONDS),
         )
         return LabState(status=status, faults=status.faults, kinds=kinds, scenarios=names)
 
     def _played(self, name: str) -> Iterator[str]:
         from hsmctl.lab_client.scenario import parse
 
-        lab = self.survey.hsmctl.lab
-        scripts = lab.faults.scenarios()
+        lab = self.survey.connection.use(LabRunner)
+        scripts = lab.use(LabProgram).scenarios()
         if name not in scripts:
             raise UsageError(f"scenario {name}", f"it does not exist; known: {', '.join(scripts)}", ":play NAME")
         yield from lab.scenarios().play(parse(scripts[name]))
@@ -236,7 +238,7 @@ class LabScreen(PlaceScreen):
             return []
         wide = room.width >= _ROOMY
         width = room.width * 3 // 5 if wide else room.width
-        lines = [*topology_lines(world, width), (), *active_fault_lines(world, self.survey.hsmctl.clock.now())]
+        lines = [*topology_lines(world, width), (), *active_fault_lines(world, self.survey.connection.clock.now())]
         if self._said:
             lines += [(), ((" SCENARIO", TextRole.STRONG),), *(((f" {text}", TextRole.PLAIN),) for text in self._said)]
         if wide:

@@ -12,7 +12,7 @@ from rich.cells import cell_len
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
-from hsmctl.lab_client.ports import LabFault, LabFaultKind, LabNode, LabStatus
+from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode, LabStatus
 
 _STATES = {"running": Mark.REPORTED, "building": Mark.PENDING, "stopped": Mark.UNPROVEN}
 _NETWORK = ("net",)

@@ -161,11 +161,11 @@ class LogScreen(PlaceScreen):
     async def read(self) -> None:
         """Read the records in the background."""
         try:
-            found = await call(lambda: _records(self.survey.hsmctl.journal.records()))
+            found = await call(lambda: _records(self.survey.connection.journal.records()))
         except HsmctlError as error:
             self.records.set_empty_text(error_lines(error, self.size.width))
             return
-        self._at = self.survey.hsmctl.clock.now()
+        self._at = self.survey.connection.clock.now()
         self.records.show(found[::-1])
 
     def describe(self, width: int) -> Description | None:
@@ -190,7 +190,7 @@ class LogScreen(PlaceScreen):
         return (
             TableColumn(
                 heading=("AGE",),
-                text=lambda record: age(self.survey.hsmctl.clock.now(), record.at),
+                text=lambda record: age(self.survey.connection.clock.now(), record.at),
                 sort_key=lambda record: -record.number,
                 role=TextRole.MUTED,
                 width=7,

@@ -117,9 +117,7 @@ class MetricsScreen(PlaceScreen):
 
 def _finding(work: Problem) -> StatusFinding:
     severity = StatusSeverity.WARNING if work.mark is Mark.ATTENTION else StatusSeverity.UNKNOWN
-    return StatusFinding(
-        topic=StatusTopic.OPERATION, severity=severity, brief=work.brief, says=work.text, way_out=work.fix
-    )
+    return StatusFinding(topic=StatusTopic.OPERATION, severity=severity, brief=work.brief, says=work.text, fix=work.fix)
 
 
 def _condition(alert: FindingAlert, estate: FleetState) -> AlertCondition:

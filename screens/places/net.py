@@ -29,6 +29,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 from hsmctl.host.rules.probe import probe_targets
+from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import PairResult
 
 PROBE_SECONDS = 20.0
@@ -66,7 +67,7 @@ class NetScreen(ClusterPlaceScreen):
         self._known = Reachability()
         self._at: datetime | None = None
         self._busy = ""
-        self._probed_in, self._probed_at = survey.epoch, survey.hsmctl.clock.now()
+        self._probed_in, self._probed_at = survey.epoch, survey.connection.clock.now()
         self._error: HsmctlError | None = None
         self._hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
@@ -140,7 +141,7 @@ class NetScreen(ClusterPlaceScreen):
 
     def action_probe(self) -> None:
         """Try to reach the HSMs from every client host."""
-        if any(entry.host for entry in self.survey.hsmctl.context.clients):
+        if any(entry.host for entry in self.survey.connection.context.clients):
             self.probe()
         else:
             self.warn("this context has no client host to test from")
@@ -150,10 +151,10 @@ class NetScreen(ClusterPlaceScreen):
         """Read and explain the network in the background; the old result stays until then."""
         self._tell("reading")
         try:
-            found = await read_paths(self.survey.hsmctl, self.cluster, self._asked)
+            found = await read_paths(self.survey.connection, self.cluster, self._asked)
             same = self._probed_in == self.survey.epoch and set(_verdicts(self._known)) <= set(_verdicts(found))
             self._known = replace(found, answers=self._known.answers if same else {})
-            self._error, self._at = None, self.survey.hsmctl.clock.now()
+            self._error, self._at = None, self.survey.connection.clock.now()
             self.matrix.set_empty_text(_NOBODY if self.cluster.active_hsms else _NO_HSM)
         except HsmctlError as error:
             self._error = error
@@ -165,15 +166,15 @@ class NetScreen(ClusterPlaceScreen):
     @work(group="probe", exclusive=True)
     async def probe(self) -> None:
         """Probe in the background and show results as they arrive."""
-        facade, cluster = self.survey.hsmctl, self.cluster
-        clients = [entry.name for entry in facade.context.clients if entry.host]
+        connection, cluster = self.survey.connection, self.cluster
+        clients = [entry.name for entry in connection.context.clients if entry.host]
         targets = probe_targets(cluster, (2223,))
         self._known = replace(self._known, answers={})
-        self._probed_in, self._probed_at = self.survey.epoch, facade.clock.now()
+        self._probed_in, self._probed_at = self.survey.epoch, connection.clock.now()
         self._tell("probing")
         try:
-            until = facade.clock.monotonic() + PROBE_SECONDS
-            async for batch in stream(lambda: facade.probe.probe(clients, targets, deadline=until)):
+            until = connection.clock.monotonic() + PROBE_SECONDS
+            async for batch in stream(lambda: connection.use(NetProbes).probe(clients, targets, deadline=until)):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
                     self._known = self._known.with_answer(pair.client, pair.target.hsm_id, answer)
@@ -206,7 +207,7 @@ class NetScreen(ClusterPlaceScreen):
         if self._error:
             return *pending, sign(Mark.UNREADABLE), (f" refresh failed: {self._error}", TextRole.BAD)
         mark, words = self._known.summary()
-        words += f", {age(self.survey.hsmctl.clock.now(), self._probed_at)} ago" if self._known.answers else ""
+        words += f", {age(self.survey.connection.clock.now(), self._probed_at)} ago" if self._known.answers else ""
         return *pending, sign(mark), (f" {words}", role(mark))
 
     def _detail(self, room: Size) -> list[Spans]:

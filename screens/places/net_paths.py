@@ -13,8 +13,7 @@ from textual.geometry import Size
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import REACHES, Mark
 from hsmctl.base.text_format import counted, shortened
-from hsmctl.net.rules.finding import Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
-from hsmctl.net.rules.finding_code import NetSeverity
+from hsmctl.net.rules.finding import Hop, HopKind, NetFinding, NetPath, NetSeverity, NetVerdict, PairResult
 
 _INDENT = 7
 _SHORT = 15

@@ -27,10 +27,11 @@ from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
+from hsmctl.app.left_behind import LeftBehind, left_behind_lines
+from hsmctl.app.plans import leaves_behind
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
-from hsmctl.change.rules.left_behind import LeftBehind, left_behind_lines
 from hsmctl.change.rules.operation import Operation, OperationState
 
 _NONE: tuple[Spans, ...] = (
@@ -117,14 +118,14 @@ class OperationScreen(PlaceScreen):
         """Read the operations in the background."""
         try:
             (self._journaled, self._elsewhere), self._error = await call(self._operations), None
-            self._at = self.survey.hsmctl.clock.now()
+            self._at = self.survey.connection.clock.now()
         except HsmctlError as error:
             self._error = error
         self.show()
 
     def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
         """All operations, and by id where those run that this process does not run."""
-        service = self.survey.hsmctl.operations
+        service = self.survey.connection.operations
         found = service.all()
         return found, {
             each.operation_id: service.running_by(each) for each in found if service.holder(each) != os.getpid()
@@ -140,7 +141,11 @@ class OperationScreen(PlaceScreen):
         lines = list(plan_lines(line.plan, width))
         if line.journaled and (line.interrupted or line.journaled.state is OperationState.ABANDONED):
             first = (("If it is abandoned:", TextRole.MUTED),) if line.interrupted else ()
-            lines += [(), first, *_left_lines(self.survey.hsmctl.left_behind(line.journaled, None), width)]
+            lines += [
+                (),
+                first,
+                *_left_lines(leaves_behind(self.survey.connection, line.journaled, ask_aws=False), width),
+            ]
         return line.plan.title, lines
 
     def action_resume(self, name: str = "") -> None:
@@ -162,10 +167,10 @@ class OperationScreen(PlaceScreen):
     @work(group="journal")
     async def abandon(self, operation: Operation, reason: str) -> None:
         """Record in the journal that the operation is abandoned, and show what it leaves behind."""
-        facade = self.survey.hsmctl
+        connection = self.survey.connection
         try:
-            closed = await call(lambda: facade.operations.abandon(operation.operation_id, reason))
-            left = await call(lambda: facade.left_behind(closed, facade.playbook))
+            closed = await call(lambda: connection.operations.abandon(operation.operation_id, reason))
+            left = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
             lines = _left_lines(left, min(self.size.width, _ROOMY) - _FRAME)
             self.app.push_screen(TextWindow(f"abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
@@ -197,7 +202,7 @@ class OperationScreen(PlaceScreen):
             return []
         wide = room.width >= _ROOMY
         width = room.width * 3 // 5 if wide else room.width
-        armed, now = self.survey.arming.armed, self.survey.hsmctl.clock.now()
+        armed, now = self.survey.arming.armed, self.survey.connection.clock.now()
         told = list(state_lines(line, armed=armed, width=width))
         told += [*([()] if told else []), *step_lines(line, now), ()]
         said = list(log_lines(line))[-max(1, room.height - len(told)) :]
@@ -207,7 +212,7 @@ class OperationScreen(PlaceScreen):
 
     def _columns(self) -> tuple[TableColumn[OperationEntry], ...]:
         def began(line: OperationEntry) -> str:
-            return age(self.survey.hsmctl.clock.now(), line.began)
+            return age(self.survey.connection.clock.now(), line.began)
 
         return (
             TableColumn(

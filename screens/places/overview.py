@@ -89,11 +89,11 @@ class OverviewScreen(OverallScreen):
 
     @work(group="history", exclusive=True)
     async def _read_history(self, cluster: Cluster) -> None:
-        facade, hsms = self.survey.hsmctl, [hsm.hsm_id for hsm in cluster.hsms]
+        connection, hsms = self.survey.connection, [hsm.hsm_id for hsm in cluster.hsms]
         try:
             self._plotted = (
                 cluster,
-                await call(partial(read_history, facade, cluster, hsms, facade.clock.now() - USUAL_SPAN)),
+                await call(partial(read_history, connection, cluster, hsms, connection.clock.now() - USUAL_SPAN)),
             )
         except HsmctlError as error:
             self._plotted = cluster, error
@@ -118,7 +118,7 @@ class OverviewScreen(OverallScreen):
     def _detail(self, room: Size) -> list[Spans]:
         shown = self.clusters.rows.shown
         if self._panels is None or self._panels[0] is not shown or self._panels[1] != room:
-            lines = Overview(shown, self.estate, self.survey.hsmctl.clock.now()).lines(room) if shown else []
+            lines = Overview(shown, self.estate, self.survey.connection.clock.now()).lines(room) if shown else []
             ids = {cluster.cluster_id for cluster in shown}
             found = [each for each in self._several.problems if not each.cluster or each.cluster.cluster_id in ids]
             more = [(), ((" ATTENTION", TextRole.STRONG),), *problem_lines(found[: room.height], room.width)]

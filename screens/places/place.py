@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
     from textual.types import CSSPathType
 
+    from hsmctl.app.form_fields import FieldValues, Form
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.cli.form_fields import FieldValues, Form
 
 Description = tuple[str, Sequence[Spans]]
 """A title and lines with all details of something."""

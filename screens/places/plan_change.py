@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.hints import error_text
 
+from hsmctl.app.plans import with_warnings
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
@@ -65,9 +66,14 @@ async def confirm_and_apply(place: PlaceScreen, window: WaitWindow, make: Callab
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
-    facade = place.survey.hsmctl
+    connection = place.survey.connection
     try:
-        plan = await window.wait(call(lambda: facade.operations.hindered(facade.warned(make())), seconds=PLAN_SECONDS))
+        plan = await window.wait(
+            call(
+                lambda: connection.operations.with_preconditions(with_warnings(connection, make())),
+                seconds=PLAN_SECONDS,
+            )
+        )
     except HsmctlError as error:
         place.warn(error_text(error))
         return False

@@ -22,18 +22,19 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
-from hsmctl.posture.posture import PostureOptions, PostureReport
+from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import PostureResult
-from hsmctl.posture.rules.observation import PostureOutcome, PostureSeverity
+from hsmctl.posture.rules.observation import PostureOutcome
 
 SECONDS = 60.0
 """Time limit for the check."""
 _ASKING: tuple[Spans, ...] = (
     ((f"{Mark.PENDING.glyph} reading the cluster, its network, IAM, CloudTrail and alarms", TextRole.ACCENT),),
 )
-_SEVERE = (PostureSeverity.CRITICAL, PostureSeverity.HIGH)
+_SEVERE = (Severity.CRITICAL, Severity.HIGH)
 
 
 def mark_of(result: PostureResult) -> Mark:
@@ -128,12 +129,12 @@ class PostureScreen(ClusterPlaceScreen):
     @work(group="posture", exclusive=True)
     async def read(self) -> None:
         """Read the facts and judge them in the background; the old results stay until then."""
-        service = self.survey.hsmctl
+        service = self.survey.connection
         options = PostureOptions(ids=(self._cluster.cluster_id,), seconds=SECONDS)
         self._asking = True
         self.verdict.refresh()
         try:
-            self._report = await call(lambda: service.posture.check(options), seconds=2 * SECONDS)
+            self._report = await call(lambda: service.use(PostureChecks).check(options), seconds=2 * SECONDS)
             self._error = None
         except HsmctlError as error:
             self._error = error

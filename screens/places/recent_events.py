@@ -11,12 +11,14 @@ from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from textual.geometry import Size
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shortened
 from hsmctl.change.rules.operation import Operation
+from hsmctl.connection import Connection
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
+from hsmctl.status.timeline import Timelines
+from hsmctl.status.unfinished import UnfinishedWorkFinder
 
 BACK = timedelta(days=1)
 SECONDS = 20.0
@@ -33,27 +35,29 @@ class RecentEvents:
     timeline: Timeline | HsmctlError
 
 
-def read_recent_events(facade: Hsmctl, cluster_id: str, runs: Sequence[RunningChange]) -> RecentEvents:
+def read_recent_events(connection: Connection, cluster_id: str, runs: Sequence[RunningChange]) -> RecentEvents:
     """Read both, on a thread.
 
     Raises:
         HsmctlError: the journal cannot be read.
     """
-    now = facade.clock.now()
-    unfinished = interrupted_operations(facade, cluster_id, runs)
+    now = connection.clock.now()
+    unfinished = interrupted_operations(connection, cluster_id, runs)
     try:
-        lately = facade.timeline.collect(cluster_id, now - BACK, now, SECONDS)
+        lately = connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
     except HsmctlError as error:
         return RecentEvents(interrupted=unfinished, timeline=error)
     return RecentEvents(interrupted=unfinished, timeline=lately)
 
 
-def interrupted_operations(facade: Hsmctl, cluster_id: str, runs: Sequence[RunningChange]) -> tuple[Operation, ...]:
+def interrupted_operations(
+    connection: Connection, cluster_id: str, runs: Sequence[RunningChange]
+) -> tuple[Operation, ...]:
     """Return the cluster's operations that are neither finished nor running."""
     running = {run.operation_id for run in runs if run.running}
     return tuple(
         each
-        for each in facade.unfinished.interrupted()
+        for each in connection.use(UnfinishedWorkFinder).interrupted()
         if each.target == cluster_id and each.operation_id not in running
     )
 

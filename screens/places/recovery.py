@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, ClassVar, NamedTuple
+from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
 from hsmctl.screens.places.place import Description
@@ -23,13 +23,15 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import printable
-from hsmctl.recovery.rules.finding import RecoveryFinding, RecoveryLevel, unread, worst
+from hsmctl.connection import Connection
+from hsmctl.recovery.capacity import Capacities
+from hsmctl.recovery.report import RecoveryReports
+from hsmctl.recovery.rules.finding import RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.what_if import after, losses
-
-if TYPE_CHECKING:
-    from hsmctl.recovery_services import RecoveryServices
+from hsmctl.recovery.what_if import WhatIfs
 
 SECONDS = 120.0
 """Time limit for each part."""
@@ -50,23 +52,25 @@ class RecoveryRow(NamedTuple):
     finding: RecoveryFinding
 
 
-def _report(recovery: RecoveryServices, cluster: Cluster) -> list[RecoveryRow]:
-    found = recovery.reports.report(cluster, seconds=SECONDS)
+def _report(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
+    found = connection.use(RecoveryReports).report(cluster, seconds=SECONDS)
     groups = {"backups": found.home, "takeover": found.standby}
     return [RecoveryRow(about, each) for about, findings in groups.items() for each in findings]
 
 
-def _zones(recovery: RecoveryServices, cluster: Cluster) -> list[RecoveryRow]:
-    facts = recovery.what_if.facts(cluster, recovery.key_reader(recovery.stored_login()), SECONDS)
+def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
+    facts = connection.use(WhatIfs).facts(
+        cluster, connection.use(WhatIfs).key_reader(connection.stored_login()), SECONDS
+    )
     groups = {f"without {loss.name.rpartition('-')[2]}": after(facts, loss).findings for loss in losses(cluster)}
     return [RecoveryRow(about, each) for about, findings in groups.items() for each in findings]
 
 
-def _capacity(recovery: RecoveryServices, cluster: Cluster) -> list[RecoveryRow]:
-    return [RecoveryRow("capacity", each.finding) for each in recovery.capacity.read(cluster, SECONDS)]
+def _capacity(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
+    return [RecoveryRow("capacity", each.finding) for each in connection.use(Capacities).read(cluster, SECONDS)]
 
 
-_PARTS: Mapping[str, Callable[[RecoveryServices, Cluster], list[RecoveryRow]]] = {
+_PARTS: Mapping[str, Callable[[Connection, Cluster], list[RecoveryRow]]] = {
     "backups and takeover": _report,
     "capacity": _capacity,
     "loss of a zone": _zones,
@@ -136,15 +140,15 @@ class RecoveryScreen(ClusterPlaceScreen):
 
     @work(group="recovery")
     async def _read(self, part: str) -> None:
-        facade, cluster = self.survey.hsmctl, self.cluster
+        connection, cluster = self.survey.connection, self.cluster
         try:
-            self._found[part] = await call(lambda: _PARTS[part](facade.recovery, cluster), seconds=2 * SECONDS)
+            self._found[part] = await call(lambda: _PARTS[part](connection, cluster), seconds=2 * SECONDS)
         except HsmctlError as error:
             self._found[part] = [RecoveryRow("", unread(part, Failed(error)))]
-        self._times[part] = facade.clock.now()
+        self._times[part] = connection.clock.now()
         self._reading.discard(part)
         rows = (row for name in _PARTS for row in self._found.get(name, ()))
-        self.rows.show(sorted(rows, key=lambda row: list(RecoveryLevel).index(row.finding.level)))
+        self.rows.show(sorted(rows, key=lambda row: list(FindingLevel).index(row.finding.level)))
         self.verdict.refresh()
         self.update_header()
 

@@ -27,8 +27,8 @@ class RefreshingScreen(CommandScreen):
 
     def __init__(self, survey: ContextSession, path: Sequence[str], table: Table[Any], classes: str) -> None:
         super().__init__(survey, path, table, classes)
-        self._header = Header(survey.hsmctl.context)
-        self._epoch, self._loaded_at = survey.epoch, survey.hsmctl.clock.now()
+        self._header = Header(survey.connection.context)
+        self._epoch, self._loaded_at = survey.epoch, survey.connection.clock.now()
         self._estate_shown: FleetState | None = None
 
     @property
@@ -75,7 +75,7 @@ class RefreshingScreen(CommandScreen):
     def update_header(self) -> None:
         """Update the header and the key line."""
         if self.on_top:
-            app, old = self.hsmctl_app, age(self.survey.hsmctl.clock.now(), self.data_time)
+            app, old = self.hsmctl_app, age(self.survey.connection.clock.now(), self.data_time)
             self._header.show(
                 self.path, self.survey, old, app.several, paused=not app.every, late=len(app.background_commands.titles)
             )
@@ -91,7 +91,7 @@ class RefreshingScreen(CommandScreen):
         if self._estate_shown is not self.estate:
             self._estate_shown = self.estate
             self.update_data(self.estate)
-        now, every = self.survey.hsmctl.clock.now(), timedelta(seconds=self.hsmctl_app.every)
+        now, every = self.survey.connection.clock.now(), timedelta(seconds=self.hsmctl_app.every)
         old = every and now - self._loaded_at >= max(every, self.survey.interval(self.reload_seconds))
         if (self._epoch != self.survey.epoch or (old and self.reloads_by_itself)) and not self.busy:
             self._epoch, self._loaded_at = self.survey.epoch, now

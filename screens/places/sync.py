@@ -35,7 +35,7 @@ from hsmctl.sync.rules.comparison import Report
 if TYPE_CHECKING:
     from hsmctl.screens.places.place import PlaceScreen
 
-    from hsmctl.app import Hsmctl
+    from hsmctl.connection import Connection
     from hsmctl.sync.support_evidence import EvidenceFile
 
 _OWN = (CHECK, ALL_KEYS, HOLD, RELEASE, EVIDENCE)
@@ -133,7 +133,7 @@ class SyncScreen(ClusterPlaceScreen):
         hold = self.survey.estate.holds.get(self._cluster.cluster_id)
         if hold is not None:
             lines += note_lines(sign(Mark.ATTENTION), f"on hold by {hold.set_by}: {hold.reason}", width)
-        return [*lines, *history_lines(self.check, self.survey.hsmctl.clock.now())]
+        return [*lines, *history_lines(self.check, self.survey.connection.clock.now())]
 
     def _detail(self, room: Size) -> list[Spans]:
         line = self.matrix.current
@@ -177,7 +177,7 @@ async def save_evidence(place: PlaceScreen, name: str) -> None:
         await place.ask_line(f"evidence {place.arguments(ArgumentKind.BUNDLE)[0]}")
     else:
         try:
-            found = await call(partial(_write, place.survey.hsmctl, name.strip(), cluster, check.report))
+            found = await call(partial(_write, place.survey.connection, name.strip(), cluster, check.report))
         except HsmctlError as error:
             place.warn(f"{error}: {error.hint}")
         else:
@@ -185,16 +185,16 @@ async def save_evidence(place: PlaceScreen, name: str) -> None:
             place.notify(f"saved {name.strip()}: {said}", markup=False)
 
 
-def _write(facade: Hsmctl, name: str, cluster: Cluster, report: Report) -> EvidenceFile:
+def _write(connection: Connection, name: str, cluster: Cluster, report: Report) -> EvidenceFile:
     """Write the file, on a thread."""
     from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, write
 
-    now, context = facade.clock.now(), facade.context
+    now, context = connection.clock.now(), connection.context
     made = EvidenceFacts(
         at=now,
         environment=context.kind,
         region=cluster.region,
         clusters=(cluster,),
-        history=facade.history.checks(None, now - HISTORY),
+        history=connection.history.checks(None, now - HISTORY),
     )
     return write(Path(name).expanduser().absolute(), report, made, names=False)

@@ -12,7 +12,8 @@ from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
 
 from hsmctl.base.marks import CELLS
-from hsmctl.sync.rules.compared_key import Cell, ComparedKey
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.token.rules.key import Key
 
 _SAFE = "Do not delete any copy. Wait 15 min, then press c. Still different? Press e and open an AWS Support case."

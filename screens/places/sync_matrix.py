@@ -18,7 +18,8 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, is_problem, role, sign
 
 from hsmctl.base.marks import CELLS, Mark
 from hsmctl.base.text_format import counted, shortened
-from hsmctl.sync.rules.compared_key import Cell, ComparedKey
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.token.rules.replica import Replica
 
 _FIXED = 20 + 12 + 6 + 4

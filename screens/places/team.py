@@ -20,12 +20,12 @@ from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.app.team import Team, TeamStatus
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
-from hsmctl.cli.form_fields import FieldValues, Form
-from hsmctl.team.locks import TeamLock
-from hsmctl.team.team import TeamStatus
+from hsmctl.state.shared_locks import TeamLock
 
 UNLOCK = form_command("break_lock", "break the selected lock", "team", "unlock")
 VERIFY = form_command("verify_journal", "check the hashes of the journal", "journal", "verify", changes=False)
@@ -92,14 +92,14 @@ class TeamScreen(PlaceScreen):
     @work(group="team", exclusive=True)
     async def read(self) -> None:
         """Read the shared state in the background."""
-        if self.survey.hsmctl.context.state is None:
+        if self.survey.connection.context.state is None:
             self.locks.set_empty_text(_NOT_SHARED)
             return
         try:
-            self._status, self._error = await call(lambda: self.survey.hsmctl.team.status())
+            self._status, self._error = await call(lambda: self.survey.connection.use(Team).status())
         except HsmctlError as error:
             self._status, self._error = None, error
-        self._at = self.survey.hsmctl.clock.now()
+        self._at = self.survey.connection.clock.now()
         self.locks.set_empty_text(error_lines(self._error, self.size.width) if self._error else _NO_LOCKS)
         self.locks.show(list(self._status.locks or ()) if self._status else [])
         self.detail.draw(self._detail)
@@ -121,7 +121,7 @@ class TeamScreen(PlaceScreen):
             yield "journal", f"{each.machine}: {counted(each.records, 'record')}{last}"
 
     def _age(self, moment: datetime | None) -> str:
-        return age(self.survey.hsmctl.clock.now(), moment)
+        return age(self.survey.connection.clock.now(), moment)
 
     def _columns(self) -> tuple[TableColumn[TeamLock], ...]:
         return (

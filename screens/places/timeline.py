@@ -27,6 +27,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
+from hsmctl.status.timeline import Timelines
 
 SECONDS = 45.0
 """Time limit for the sources, in seconds."""
@@ -134,13 +135,15 @@ class TimelineScreen(ClusterPlaceScreen):
     @work(group="timeline", exclusive=True)
     async def read(self) -> None:
         """Read all sources in the background; the old list stays until then."""
-        now, service = self.survey.hsmctl.clock.now(), self.survey.hsmctl
+        now, service = self.survey.connection.clock.now(), self.survey.connection
         self._asking = True
         self.verdict.refresh()
         try:
             since, until = parse_time(self._since, now), parse_time(self._until, now) if self._until else now
             name = self._cluster.cluster_id
-            self._found = await call(lambda: service.timeline.collect(name, since, until, SECONDS), seconds=2 * SECONDS)
+            self._found = await call(
+                lambda: service.use(Timelines).collect(name, since, until, SECONDS), seconds=2 * SECONDS
+            )
             self._error = None
         except HsmctlError as error:
             self._error = error
@@ -150,7 +153,7 @@ class TimelineScreen(ClusterPlaceScreen):
 
     def _ask_for(self, since: str, until: str) -> None:
         """Change the period, if it is valid."""
-        now = self.survey.hsmctl.clock.now()
+        now = self.survey.connection.clock.now()
         try:
             begin, end = parse_time(since, now), parse_time(until, now) if until else now
         except UsageError as error:

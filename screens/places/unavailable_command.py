@@ -51,7 +51,7 @@ def why_unavailable(command: UiCommand, place: Situation) -> str:
     if command.runs(place):
         return ""
     if command.available(place):
-        return "the context is read-only" if place.survey.hsmctl.context.read_only else "type :arm first"
+        return "the context is read-only" if place.survey.connection.context.read_only else "type :arm first"
     if command.available is in_lab:
         return "only in the lab"
     if command.available is has_client_host:

@@ -24,13 +24,14 @@ from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
 
-from hsmctl.access.quorum import QuorumState
-from hsmctl.access.user import Users
+from hsmctl.access.approval_signing import ApprovalSigner
+from hsmctl.access.quorum import Quorums, QuorumState
+from hsmctl.access.user import UserAccounts, Users
+from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
-from hsmctl.cli.form_fields import FieldValues, Form
 from hsmctl.host.rules.quorum import ApprovalBundle
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser
@@ -170,7 +171,7 @@ class UserScreen(ClusterPlaceScreen):
         self.verdict.refresh()
         try:
             if self._bundle_path:
-                self._bundle = await call(lambda: self.survey.hsmctl.signing.read(self._bundle_path))
+                self._bundle = await call(lambda: self.survey.connection.use(ApprovalSigner).read(self._bundle_path))
                 self.detail.draw(self._detail)
             self._people, self._error = await call(self._ask, seconds=USER_SECONDS), None
             self.users.show(sorted(self._people.users.users, key=lambda user: (user.sound, user.role, user.name)))
@@ -187,9 +188,11 @@ class UserScreen(ClusterPlaceScreen):
             self.update_header()
 
     def _ask(self) -> UserListing:
-        facade, cluster = self.survey.hsmctl, self.cluster
-        users = facade.user.list(cluster)
-        return UserListing(users=users, quorum=facade.quorum.state(cluster, users.host), at=facade.clock.now())
+        connection, cluster = self.survey.connection, self.cluster
+        users = connection.use(UserAccounts).list(cluster)
+        return UserListing(
+            users=users, quorum=connection.use(Quorums).state(cluster, users.host), at=connection.clock.now()
+        )
 
     def _reach(self) -> Spans:
         """The result, which host reported it, and for how many HSMs."""
@@ -220,7 +223,7 @@ class UserScreen(ClusterPlaceScreen):
 
     def _cockpit(self) -> Iterator[Spans]:
         """Running changes, the approval file, open tokens, needed approvals, and approvers."""
-        people, now = self._people, self.survey.hsmctl.clock.now()
+        people, now = self._people, self.survey.connection.clock.now()
         yield from change_lines(self.estate.runs, self.cluster)
         if self._bundle is not None:
             approvers = [each.name for each in people.quorum.admins if each.approves] if people else []

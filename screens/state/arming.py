@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import Denied
 from hsmctl.base.settings import check_may_write
+from hsmctl.connection import Connection
 
 LIFE = timedelta(minutes=10)
 
@@ -17,8 +17,8 @@ LIFE = timedelta(minutes=10)
 class Arming:
     """Whether changes are allowed in one context."""
 
-    def __init__(self, hsmctl: Hsmctl) -> None:
-        self._hsmctl = hsmctl
+    def __init__(self, connection: Connection) -> None:
+        self._hsmctl = connection
         self._until: datetime | None = None
 
     @property

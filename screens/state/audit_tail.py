@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.connection import Connection
 from hsmctl.status.rules.timeline import TimelineEvent, of_stream
 
 _LATE = timedelta(minutes=15)
@@ -27,14 +28,14 @@ class AuditTail(NamedTuple):
     gap: str = ""
     """Why entries may be missing."""
 
-    def continued(self, hsmctl: Hsmctl, cluster_id: str, hsm_id: str, since: datetime) -> AuditTail:
+    def continued(self, connection: Connection, cluster_id: str, hsm_id: str, since: datetime) -> AuditTail:
         """Add the new entries, on a thread.
 
         Raises:
             HsmctlError: CloudWatch Logs cannot be read.
         """
-        now = hsmctl.clock.now()
-        found = hsmctl.ports.audit.entries(cluster_id, hsm_id, max(since, (self.until or since) - _LATE), now)
+        now = connection.clock.now()
+        found = connection.use(AwsAuditLog).entries(cluster_id, hsm_id, max(since, (self.until or since) - _LATE), now)
         known = dict.fromkeys((*self.entries, *found.entries))
         entries = list(known)[-_KEPT:]
         events = sorted(of_stream(hsm_id, entries, now), key=lambda event: event.at)[::-1]

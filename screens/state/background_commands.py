@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from textual.app import App
 
-    from hsmctl.cli.form_fields import FormAnswer
+    from hsmctl.app.form_fields import FormAnswer
 
 
 class BackgroundCommands:

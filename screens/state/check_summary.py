@@ -20,7 +20,8 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import CELLS, Mark
 from hsmctl.base.text_format import counted
-from hsmctl.sync.rules.compared_key import Cell, ComparedKey
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.token.rules.key import Identity, Key
 

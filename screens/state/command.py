@@ -93,7 +93,7 @@ def in_lab(place: Situation) -> bool:
 
 def has_client_host(place: Situation) -> bool:
     """Whether the context has a client host that SSH reaches."""
-    return any(entry.host for entry in place.survey.hsmctl.context.clients)
+    return any(entry.host for entry in place.survey.connection.context.clients)
 
 
 def accepts_hsm_changes(place: Situation) -> bool:

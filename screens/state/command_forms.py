@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Protocol
 from hsmctl.base.errors import Conflict
 
 if TYPE_CHECKING:
-    from hsmctl.app import Hsmctl
-    from hsmctl.cli.form_fields import FieldValues, Form, FormAnswer
+    from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
+    from hsmctl.connection import Connection
 
 
 class CommandForms(Protocol):
@@ -23,7 +23,7 @@ class CommandForms(Protocol):
         """
         ...
 
-    def fill(self, facade: Hsmctl, form: Form, filled: FieldValues) -> FormAnswer:
+    def fill(self, connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         """Run a filled-in form and return its result. It may take as long as the command does.
 
         Raises:
@@ -39,6 +39,6 @@ class NoCommandForms:
         """Refuse."""
         raise Conflict(" ".join(path), "forms are not available here", f"hsmctl {' '.join(path)} --help")
 
-    def fill(self, facade: Hsmctl, form: Form, filled: FieldValues) -> FormAnswer:  # noqa: ARG002 - what it would take
+    def fill(self, connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:  # noqa: ARG002 - what it would take
         """Refuse."""
         raise Conflict(" ".join(form.path), "forms are not available here", f"hsmctl {' '.join(form.path)} --help")

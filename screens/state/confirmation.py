@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from hsmctl.change.rules.plan import Action, Effect, Plan, Step
+from hsmctl.access.actions import AccessAction
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.key.rules.change_steps import KeyAction
 
 
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
@@ -23,11 +26,11 @@ def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> st
 def _name(step: Step) -> str:
     """Return the id or name of what a step deletes; empty if it concerns the whole target."""
     match step.action:
-        case Action.DELETE_HSM:
+        case ClusterAction.DELETE_HSM:
             return step.inputs.get("hsm", "")
-        case Action.DELETE_USER:
+        case AccessAction.DELETE_USER:
             return step.inputs.get("name", "")
-        case Action.DELETE_KEY | Action.COPY_KEY:
+        case KeyAction.DELETE_KEY | KeyAction.COPY_KEY:
             return bytes.fromhex(step.inputs.get("label", "")).decode(errors="replace") or step.inputs.get("id", "")
     return ""
 

@@ -17,9 +17,10 @@ from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 
-from hsmctl.app import Hsmctl
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import ContextKind
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.outside_changes import Circumstances
@@ -30,8 +31,9 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.key.list_and_generate import Listing
+    from hsmctl.key.keys import Listing
     from hsmctl.status.rules.status import ClusterStatus
+    from hsmctl.status.rules.unfinished import UnfinishedWork
     from hsmctl.token.rules.replica import Replica
 
 LISTING_SECONDS = 20.0
@@ -50,10 +52,10 @@ CHECK_EVERY = timedelta(seconds=60)
 class ContextSession:
     """The data, services and arming of one context and region."""
 
-    def __init__(self, hsmctl: Hsmctl, publish: Callable[[FleetState], None]) -> None:
-        self.hsmctl = hsmctl
-        self.arming = Arming(hsmctl)
-        context = hsmctl.context
+    def __init__(self, connection: Connection, publish: Callable[[FleetState], None]) -> None:
+        self.connection = connection
+        self.arming = Arming(connection)
+        context = connection.context
         self.estate = FleetState(account=context.account_id or "", region=context.region or "")
         self._publish = publish
         self.epoch = 0
@@ -66,7 +68,7 @@ class ContextSession:
     @property
     def lab(self) -> bool:
         """Whether this is the lab."""
-        return self.hsmctl.context.kind is ContextKind.LAB
+        return self.connection.context.kind is ContextKind.LAB
 
     async def look(self) -> None:
         """Read the clusters from AWS and the holds from this machine."""
@@ -95,20 +97,20 @@ class ContextSession:
         from hsmctl.screens.state.outside_changes import read_circumstances
 
         with suppress(HsmctlError):  # then everything is still read again at its interval
-            now = await call(partial(read_circumstances, self.hsmctl, self.estate.clusters or (), lab=self.lab))
+            now = await call(partial(read_circumstances, self.connection, self.estate.clusters or (), lab=self.lab))
             if self._circumstances and now.outdate(self._circumstances):
                 self.outdate()
             self._circumstances = now
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
-        now, then = self.hsmctl.clock.now(), self.estate.status_read_at
+        now, then = self.connection.clock.now(), self.estate.status_read_at
         old = then is None or now - then >= self.interval(STATUS_EVERY) or self.estate.statuses.keys() != self._known()
         if self._reading_status or not (old or afresh or self._outdated("status")) or not self.estate.clusters:
             return
         self._reading_status, self._read_in["status"] = True, self.epoch
         try:
-            found = await call(partial(_read_status, self.hsmctl, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
+            found = await call(partial(_read_status, self.connection, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
             statuses = {each.cluster.cluster_id: each for each in found}
             self._know(self.estate._replace(statuses=statuses, status_error=None))
         except HsmctlError as error:
@@ -129,7 +131,7 @@ class ContextSession:
         try:
             while epoch != self.epoch:
                 epoch, statuses = self.epoch, tuple(self.estate.statuses.values())
-                work = await call(lambda: self.hsmctl.unfinished.read(STATUS_SECONDS), seconds=STATUS_SECONDS + 10.0)
+                work = await call(lambda: _unfinished(self.connection), seconds=STATUS_SECONDS + 10.0)
                 if (found := of_unfinished(statuses, work)) != self.estate.unfinished:
                     self._know(self.estate._replace(unfinished=found))
         except HsmctlError as error:
@@ -147,14 +149,14 @@ class ContextSession:
         try:
             account, region, clusters = await call(self._describe)
             known = self.estate._replace(account=account, region=region, clusters=clusters, error=None)
-            self._know(known._replace(read_at=self.hsmctl.clock.now()))
+            self._know(known._replace(read_at=self.connection.clock.now()))
         except HsmctlError as error:
             self._know(self.estate._replace(error=error))
 
     async def read_holds(self) -> None:
         """Read the holds on clusters from this machine."""
         try:
-            found = await call(self.hsmctl.hold.all)
+            found = await call(lambda: self.connection.holds.all())
             self._know(self.estate._replace(holds={hold.cluster_id: hold for hold in found}, holds_error=None))
         except HsmctlError as error:
             self._know(self.estate._replace(holds_error=error))
@@ -165,7 +167,7 @@ class ContextSession:
 
         As in `sync check`, a context with tokens is checked by asking each token.
         """
-        context = self.hsmctl.context
+        context = self.connection.context
         return not self.lab and not context.tokens and bool(context.clients or context.clusters)
 
     async def check(self, cluster: Cluster) -> None:
@@ -183,7 +185,9 @@ class ContextSession:
         except HsmctlError as error:
             check = replace(check, error=error)
         finally:
-            self._keep(cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.hsmctl.clock.now()))
+            self._keep(
+                cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
+            )
         if self.lab and self._outdated(cluster.cluster_id):
             await self.check(self.estate.cluster(cluster.cluster_id) or cluster)
 
@@ -191,34 +195,36 @@ class ContextSession:
         if self.by_coverage:
             from hsmctl.screens.state.run_coverage_check import check_coverage
 
-            yield await check_coverage(self.hsmctl, cluster, check)
+            yield await check_coverage(self.connection, cluster, check)
             return
         from hsmctl.screens.state.run_sync_check import check_replicas
 
-        async for grown in check_replicas(self.hsmctl, self._replicas(cluster), check):
+        async for grown in check_replicas(self.connection, self._replicas(cluster), check):
             yield grown
 
     async def apply(self, plan: Plan) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
-        facade = self.hsmctl
-        return await self._run(plan, lambda: facade.operations.apply(plan, facade.playbook(plan.noun)))
+        connection = self.connection
+        return await self._run(plan, lambda: connection.operations.apply(plan, playbook_of(connection, plan.noun)))
 
     async def resume(self, operation: Operation) -> RunningChange:
         """Resume an interrupted operation that was confirmed again, and return the result."""
-        facade, plan = self.hsmctl, operation.plan
+        connection, plan = self.connection, operation.plan
         from hsmctl.change.rules.operation import StepState
 
         done = sum(each.state is StepState.DONE for each in operation.steps)
         return await self._run(
             plan,
-            lambda: facade.operations.resume(operation.operation_id, facade.playbook(plan.noun), confirmed=True),
+            lambda: connection.operations.resume(
+                operation.operation_id, playbook_of(connection, plan.noun), confirmed=True
+            ),
             done,
         )
 
     async def _run(self, plan: Plan, events: Callable[[], Iterator[Event]], done: int = 0) -> RunningChange:
         from hsmctl.screens.state.running_change import RunningChange, with_error, with_event
 
-        clock = self.hsmctl.clock
+        clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
         place = len(self.estate.runs)
         self._know(self.estate._replace(runs=(*self.estate.runs, run)))
@@ -232,7 +238,7 @@ class ContextSession:
             self._know(self.estate._replace(runs=_put(self.estate.runs, place, run)))
         finally:
             if not any(each.running for each in self.estate.runs):
-                self.hsmctl.answers.forget()
+                self.connection.answers.forget()
         return run
 
     def due_checks(self) -> tuple[Cluster, ...]:
@@ -245,7 +251,7 @@ class ContextSession:
         Raises:
             HsmctlError: AWS did not answer.
         """
-        return await call(lambda: self.hsmctl.cluster.backups(cluster.cluster_id))
+        return await call(lambda: self.connection.account.backups(cluster.cluster_id))
 
     async def keys(self, cluster: Cluster) -> Listing:
         """List the keys of the cluster on one replica, if possible one without a problem.
@@ -255,13 +261,18 @@ class ContextSession:
         """
         judged = self.estate.check(cluster).judgement
         replicas = sorted(self._replicas(cluster), key=lambda each: bool(judged and each.name in judged.reasons))
-        return await call(lambda: self.hsmctl.key.list(replicas, seconds=LISTING_SECONDS), seconds=KEYS_SECONDS)
+
+        def listed() -> Listing:
+            from hsmctl.key.keys import Keys
+
+            return self.connection.use(Keys).list(replicas, seconds=LISTING_SECONDS)
+
+        return await call(listed, seconds=KEYS_SECONDS)
 
     def _describe(self) -> tuple[str, str, tuple[Cluster, ...]]:
         """Read account, region and clusters. The account comes first: clusters of a wrong account must not be shown."""
-        service = self.hsmctl.cluster
-        account = service.identity.caller().account
-        return account, service.plane.region, service.list(self.hsmctl.context.clusters)
+        account = self.connection.account
+        return account.caller().account, account.region, account.clusters()
 
     def _replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
         """Return the replicas of the cluster.
@@ -270,7 +281,7 @@ class ContextSession:
             Conflict: there are none.
             UsageError: the context does not name any.
         """
-        replicas = self.hsmctl.replicas(cluster)
+        replicas = self.connection.replicas(cluster)
         if not replicas:
             raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
         return replicas
@@ -283,8 +294,8 @@ class ContextSession:
             return False
         if check.login_refused or self._outdated(cluster.cluster_id):
             return self._outdated(cluster.cluster_id)
-        old = check.ended is None or self.hsmctl.clock.now() - check.ended >= CHECK_EVERY
-        return old or check.replicas != self.hsmctl.replicas(cluster)
+        old = check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
+        return old or check.replicas != self.connection.replicas(cluster)
 
     def _know(self, estate: FleetState) -> None:
         self.estate = estate
@@ -294,12 +305,21 @@ class ContextSession:
         self._know(self.estate._replace(checks={**self.estate.checks, cluster.cluster_id: check}))
 
 
-def _read_status(hsmctl: Hsmctl, *, lab: bool) -> tuple[ClusterStatus, ...]:
+def _read_status(connection: Connection, *, lab: bool) -> tuple[ClusterStatus, ...]:
     """Read the status of all clusters, on a thread. In the lab it includes users, which its key check leaves out."""
-    from hsmctl.status.status import StatusOptions
+    from hsmctl.status.status import StatusChecks, StatusOptions
 
-    return hsmctl.status.look(StatusOptions(seconds=STATUS_SECONDS, host=lab and bool(hsmctl.context.clients)))
+    return connection.use(StatusChecks).look(
+        StatusOptions(seconds=STATUS_SECONDS, host=lab and bool(connection.context.clients))
+    )
 
 
 def _put(runs: tuple[RunningChange, ...], place: int, run: RunningChange) -> tuple[RunningChange, ...]:
     return (*runs[:place], run, *runs[place + 1 :])
+
+
+def _unfinished(connection: Connection) -> tuple[UnfinishedWork, ...]:
+    """Read interrupted operations and what drills left, on a thread."""
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    return connection.use(UnfinishedWorkFinder).read(STATUS_SECONDS)

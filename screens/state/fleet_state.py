@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
-    from hsmctl.change.rules.hold import Hold
+    from hsmctl.change.storage import Hold
     from hsmctl.status.rules.status import ClusterStatus
 
 _NONE: Mapping[str, Any] = MappingProxyType({})

@@ -7,16 +7,17 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import NamedTuple
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.metric_values import Sample
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.connection import Connection
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.cluster_findings import HSM1
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC
-from hsmctl.sync.rules.history import PastCheck
 from hsmctl.token.rules.hsm_limits import limits
 
 USUAL_SPAN = timedelta(hours=1)
@@ -55,10 +56,10 @@ class HsmHistory(NamedTuple):
     series: tuple[HsmSeries, ...]
 
 
-def read_history(hsmctl: Hsmctl, cluster: Cluster, hsm_ids: Sequence[str], since: datetime) -> HsmHistory:
+def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime) -> HsmHistory:
     """Read all measures at once, on a thread; one that fails hides no other."""
-    names, clock = (*_METRICS, _CHECKS), hsmctl.clock
-    read = partial(_read, hsmctl, cluster, hsm_ids, since)
+    names, clock = (*_METRICS, _CHECKS), connection.clock
+    read = partial(_read, connection, cluster, hsm_ids, since)
     found = {
         name: HsmSeries(name, (), outcome.error) if isinstance(outcome, Failed) else outcome.value
         for name, outcome in each(names, read, clock=clock, deadline=clock.monotonic() + SECONDS)
@@ -66,12 +67,12 @@ def read_history(hsmctl: Hsmctl, cluster: Cluster, hsm_ids: Sequence[str], since
     return HsmHistory(since, clock.now(), tuple(found[name] for name in names))
 
 
-def _read(hsmctl: Hsmctl, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str) -> HsmSeries:
+def _read(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str) -> HsmSeries:
     if name == _CHECKS:
-        checks = hsmctl.history.checks(cluster.cluster_id, since)
+        checks = connection.history.checks(cluster.cluster_id, since)
         return HsmSeries(name, tuple(_failures(checks, hsm_ids)), absent="no check in this period")
-    span = hsmctl.clock.now() - since
-    found = hsmctl.ports.metrics.samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)
+    span = connection.clock.now() - since
+    found = connection.use(AwsMetrics).samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)
     samples = [one for of_hsm in found.values() for one in of_hsm]
     if name == "users":  # CloudWatch counts the users that can still be created
         samples = [Sample(one.at, limits(cluster.hsm_type).users - one.value) for one in samples]

@@ -23,8 +23,8 @@ _BY_TOPIC = {
 
 def next_step(finding: StatusFinding, cluster: Cluster) -> str:
     """Return what to do about a finding of `hsmctl status`."""
-    if finding.way_out:
-        return finding.way_out
+    if finding.fix:
+        return finding.fix
     if finding.topic is StatusTopic.STATE and cluster.state in NOT_ACTIVATED_STATES:
         return ":ceremony leads through the initialization"
     if finding.severity is StatusSeverity.PENDING:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import Conflict
+from hsmctl.connection import Connection
 
 
 class OtherContexts(Protocol):
@@ -20,7 +20,7 @@ class OtherContexts(Protocol):
         """Return the regions named in the configuration; others can be typed."""
         ...
 
-    def open(self, context: str | None, region: str | None) -> Hsmctl:
+    def open(self, context: str | None, region: str | None) -> Connection:
         """Return the services for another context or region; None means the current one.
 
         Raises:
@@ -40,7 +40,7 @@ class NoOtherContexts:
         """Return no region."""
         return ()
 
-    def open(self, context: str | None, region: str | None) -> Hsmctl:
+    def open(self, context: str | None, region: str | None) -> Connection:
         """Refuse."""
         raise Conflict(
             context or region or "nothing", "no other context or region is available here", "hsmctl config show"

@@ -6,8 +6,8 @@ from collections.abc import Hashable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from hsmctl.app import Hsmctl
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.connection import Connection
 
 
 class Circumstances(NamedTuple):
@@ -24,13 +24,15 @@ class Circumstances(NamedTuple):
         return changed or bool(before.refused_logins - self.refused_logins)
 
 
-def read_circumstances(hsmctl: Hsmctl, clusters: Sequence[Cluster], *, lab: bool) -> Circumstances:
+def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, lab: bool) -> Circumstances:
     """Read them, on a thread.
 
     Raises:
         HsmctlError: the refused logins or the lab's faults cannot be read.
     """
+    from hsmctl.lab_client.io.lab_program import LabProgram
+
     states = {(cluster.cluster_id, str(cluster.state)) for cluster in clusters}
     states |= {(hsm.hsm_id, str(hsm.state)) for cluster in clusters for hsm in cluster.hsms}
-    faults = hsmctl.lab.faults.faults() if lab else ()
-    return Circumstances(frozenset(states), frozenset(hsmctl.logins.refused()), frozenset(faults))
+    faults = connection.use(LabProgram).faults() if lab else ()
+    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), frozenset(faults))

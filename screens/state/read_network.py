@@ -9,9 +9,10 @@ from functools import partial
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.reachability import Reachability
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
+from hsmctl.connection import Connection
+from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import Client, parse_client
@@ -19,22 +20,24 @@ from hsmctl.net.rules.endpoint import Client, parse_client
 COLLECT_SECONDS = 90.0
 
 
-async def read_paths(hsmctl: Hsmctl, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
+async def read_paths(connection: Connection, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
     """Evaluate the paths from the context's clients and from `more`. No cached answer is used, so the age is true.
 
     Raises:
         HsmctlError: a client is invalid, or AWS did not answer.
     """
-    return await call(partial(_read, hsmctl, without_absent_hsms(cluster), more), seconds=COLLECT_SECONDS)
+    return await call(partial(_read, connection, without_absent_hsms(cluster), more), seconds=COLLECT_SECONDS)
 
 
-def _read(hsmctl: Hsmctl, cluster: Cluster, more: Sequence[str]) -> Reachability:
-    names = {entry.source: entry.name for entry in hsmctl.context.clients if entry.source}
+def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reachability:
+    names = {entry.source: entry.name for entry in connection.context.clients if entry.source}
     clients = tuple(map(checked_client, dict.fromkeys((*names, *more))))
     if not clients or not cluster.hsms:
         return Reachability()
     families = tuple(dict.fromkeys(family for client in clients for family in client.families or (4,)))
-    found = hsmctl.net.collect(Endpoints(cluster=cluster, clients=clients, families=families), fresh=True)
+    found = connection.use(NetCollector).collect(
+        Endpoints(cluster=cluster, clients=clients, families=families), fresh=True
+    )
     report = explain(replace(load(found.document), families=families, asked=None))
     return Reachability(pairs=report.pairs, names=names, failed_requests=len(found.holes))
 

@@ -10,9 +10,10 @@ from hsmctl.screens.state.next_steps import KEYS_CHANGING
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.sync_check import SyncCheck
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
+from hsmctl.connection import Connection
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -26,15 +27,15 @@ COVERAGE_MARKS = {
 }
 
 
-async def check_coverage(hsmctl: Hsmctl, cluster: Cluster, before: SyncCheck) -> SyncCheck:
+async def check_coverage(connection: Connection, cluster: Cluster, before: SyncCheck) -> SyncCheck:
     """Check the cluster with every source of evidence.
 
     Raises:
         HsmctlError: no source answered.
     """
-    ask = partial(hsmctl.evidence.check_and_record, cluster, frozenset(EvidenceLevel))
+    ask = partial(connection.use(ClusterChecks).check_and_record, cluster, frozenset(EvidenceLevel))
     report = await call(ask, seconds=COVERAGE_SECONDS)
-    return replace(before, coverage=report, found=tuple(_problems(report)), at=hsmctl.clock.now())
+    return replace(before, coverage=report, found=tuple(_problems(report)), at=connection.clock.now())
 
 
 def _problems(report: CoverageReport) -> list[Problem]:

@@ -18,11 +18,13 @@ from hsmctl.screens.state.background_threads import call, stream_calls
 from hsmctl.screens.state.check_summary import CheckSummary, summarize
 from hsmctl.screens.state.sync_check import SyncCheck
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.connection import Connection
+from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.comparison import Report, compare
 from hsmctl.sync.rules.confirmation import accusations, standing
-from hsmctl.sync.rules.history import PastCheck, scope
+from hsmctl.sync.rules.history import scope
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -39,16 +41,18 @@ _SHARE, _LONGEST = 3.0, 2.0
 """
 
 
-async def check_replicas(hsmctl: Hsmctl, replicas: tuple[Replica, ...], before: SyncCheck) -> AsyncIterator[SyncCheck]:
+async def check_replicas(
+    connection: Connection, replicas: tuple[Replica, ...], before: SyncCheck
+) -> AsyncIterator[SyncCheck]:
     """Yield the check each time more results have arrived."""
     known = {reading.replica: reading for reading in (before.report.readings if before.report else ())}
     accused = _accused(before.report) if before.report else frozenset()
     check = replace(before, replicas=replicas, waiting_for=frozenset(replica.name for replica in replicas))
     yield check
-    async for batch in stream_calls(partial(_run, hsmctl, replicas)):
+    async for batch in stream_calls(partial(_run, connection, replicas)):
         if isinstance(batch[-1], Report):
-            judgement, past = await call(partial(_concluded, hsmctl, batch[-1]))
-            yield replace(check, judgement=judgement, past=past, at=hsmctl.clock.now())
+            judgement, past = await call(partial(_concluded, connection, batch[-1]))
+            yield replace(check, judgement=judgement, past=past, at=connection.clock.now())
             return
         answers = [each for each in batch if isinstance(each, Reading)]
         known |= {reading.replica: reading for reading in answers}
@@ -60,15 +64,15 @@ async def check_replicas(hsmctl: Hsmctl, replicas: tuple[Replica, ...], before: 
         await asyncio.sleep(min(_LONGEST, _SHARE * (monotonic() - began)))
 
 
-def _run(hsmctl: Hsmctl, replicas: Sequence[Replica], tell: Callable[[Reading | Report], None]) -> None:
+def _run(connection: Connection, replicas: Sequence[Replica], tell: Callable[[Reading | Report], None]) -> None:
     """Run the check and report each first reading, then the result."""
-    tell(hsmctl.sync.check(replicas, seconds=CHECK_SECONDS, heard=tell))
+    tell(connection.use(ReplicaChecks).check(replicas, seconds=CHECK_SECONDS, heard=tell))
 
 
-def _concluded(hsmctl: Hsmctl, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:
+def _concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:
     """Summarize the result and load the earlier checks, on a thread."""
     try:
-        past = hsmctl.history.checks(scope(report), hsmctl.clock.now() - REMEMBERED)
+        past = connection.history.checks(scope(report), connection.clock.now() - REMEMBERED)
     except (Unreachable, Conflict) as error:
         _logger.warning("earlier checks cannot be shown: %s", error)
         past = ()

@@ -14,9 +14,9 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.problem import Problem
@@ -38,7 +38,7 @@ class UnopenedContext(NamedTuple):
 class OpenedContexts(NamedTuple):
     """The services of the contexts and regions asked for."""
 
-    facades: tuple[Hsmctl, ...]
+    connections: tuple[Connection, ...]
     closed: tuple[UnopenedContext, ...] = ()
 
 
@@ -48,15 +48,15 @@ def open_contexts(elsewhere: OtherContexts, contexts: Sequence[str | None], regi
     Raises:
         HsmctlError: none can be opened.
     """
-    facades, closed = list[Hsmctl](), list[UnopenedContext]()
+    connections, closed = list[Connection](), list[UnopenedContext]()
     for context in contexts:
         try:
-            facades += [elsewhere.open(context, region) for region in _named(elsewhere, context, regions)]
+            connections += [elsewhere.open(context, region) for region in _named(elsewhere, context, regions)]
         except HsmctlError as error:
             closed.append(UnopenedContext(context or "current context", error))
-    if not facades:
+    if not connections:
         raise closed[0].error
-    return OpenedContexts(tuple(facades), tuple(closed))
+    return OpenedContexts(tuple(connections), tuple(closed))
 
 
 def _named(elsewhere: OtherContexts, context: str | None, regions: Sequence[str]) -> Sequence[str | None]:
@@ -83,7 +83,7 @@ class SessionGroup:
     @property
     def contexts(self) -> int:
         """Number of contexts."""
-        return len({survey.hsmctl.context.name for survey in self.surveys}) + len(self.closed)
+        return len({survey.connection.context.name for survey in self.surveys}) + len(self.closed)
 
     @property
     def estate(self) -> FleetState:
@@ -162,13 +162,13 @@ class SessionGroup:
 
 def context_name(survey: ContextSession) -> str:
     """Return the name of context and region, as in `prod/eu-central-1`."""
-    context, region = survey.hsmctl.context, survey.estate.region
+    context, region = survey.connection.context, survey.estate.region
     return "/".join(part for part in (context.name, region or context.region) if part) or "AWS"
 
 
 def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None]) -> SessionGroup:
     """Create a survey for each context and region."""
-    return SessionGroup([ContextSession(facade, publish) for facade in opened.facades], opened.closed)
+    return SessionGroup([ContextSession(connection, publish) for connection in opened.connections], opened.closed)
 
 
 def _problem(where: str, error: HsmctlError) -> Problem:

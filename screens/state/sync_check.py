@@ -14,9 +14,9 @@ from hsmctl.base.evidence import Failed
 if TYPE_CHECKING:
     from hsmctl.screens.state.check_summary import CheckSummary
 
+    from hsmctl.state.rules.past_check import PastCheck
     from hsmctl.sync.rules.cluster_verdict import CoverageReport
     from hsmctl.sync.rules.comparison import Report
-    from hsmctl.sync.rules.history import PastCheck
     from hsmctl.token.rules.replica import Reading, Replica
 
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 
 import click
 
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, title
 from hsmctl.base.errors import UsageError
-from hsmctl.cli.form_fields import Field, FieldKind, FieldValues, Form, title
 
 
 def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None = None) -> FieldValues:

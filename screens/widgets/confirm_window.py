@@ -221,8 +221,8 @@ def _precondition(each: Precondition, head: str, width: int) -> Iterator[Spans]:
     yield from _wrapped((head, TextRole.MUTED), sign(mark), f"{each.what}{why}", loud, width)
     if each.waived:
         yield from _wrapped(("", TextRole.MUTED), None, f"  waived: {each.waived}", TextRole.PLAIN, width)
-    elif not each.holds and each.way_out:
-        yield from _wrapped(("", TextRole.MUTED), None, f"  fix: {ui_hint(each.way_out)}", TextRole.ACCENT, width)
+    elif not each.holds and each.fix:
+        yield from _wrapped(("", TextRole.MUTED), None, f"  fix: {ui_hint(each.fix)}", TextRole.ACCENT, width)
 
 
 def _step(number: int, step: Step, width: int, *, done: bool) -> Iterator[Spans]:

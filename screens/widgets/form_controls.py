@@ -13,8 +13,8 @@ from textual.reactive import reactive
 from textual.widget import Widget
 from textual.widgets import Input
 
+from hsmctl.app.form_fields import Field, FieldKind, title
 from hsmctl.base.errors import UsageError
-from hsmctl.cli.form_fields import Field, FieldKind, title
 
 _NO, _YES = "no", "yes"
 

@@ -33,9 +33,9 @@ from textual.events import DescendantFocus
 from textual.screen import ModalScreen
 from textual.widgets import Button, Input, Static
 
+from hsmctl.app.form_fields import Field, FieldValues, Form, FormAnswer, command_line, title
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.cli.form_fields import Field, FieldValues, Form, FormAnswer, command_line, title
 
 if TYPE_CHECKING:
     from hsmctl.screens.session_app import SessionApp

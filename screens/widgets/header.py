@@ -45,7 +45,7 @@ class Header(Widget):
     ) -> None:
         """Show these values; redraw only if something has changed."""
         facts = tuple(self._parts(survey, age, several, late, paused=paused))
-        if not self.has_class(accent := _accent(survey.hsmctl.context)):
+        if not self.has_class(accent := _accent(survey.connection.context)):
             self.set_classes(accent)
         if (tuple(path), facts) != (self._path, self._facts):
             self._path, self._facts = tuple(path), facts
@@ -82,7 +82,7 @@ class Header(Widget):
     ) -> Iterable[Span]:
         """Yield the parts. Where there is no room, account and region are dropped."""
         yield _attention(several)
-        context = survey.hsmctl.context
+        context = survey.connection.context
         lab, estate = context.kind is ContextKind.LAB, survey.estate
         yield ("LAB", TextRole.ACCENT) if lab else (context.name or "no context", TextRole.STRONG)
         if estate.account:

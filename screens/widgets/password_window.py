@@ -13,11 +13,9 @@ from textual.screen import ModalScreen
 from textual.widgets import Input, Static
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
 
-NEW_PASSWORD, AGAIN = "new password of ", ", again"
-"""Beginning of the prompts for a new password, and end of the second one. One window answers both."""
 PATIENCE = 120.0
 """Seconds before the window closes."""
 
@@ -28,7 +26,7 @@ class PasswordWindow(ModalScreen[Secret | None]):
     CSS_PATH = WINDOW_CSS
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss(None)", "cancel", show=False)]
 
-    def __init__(self, prompt: str) -> None:
+    def __init__(self, prompt: Prompt) -> None:
         super().__init__()
         self._prompt = prompt
         self._first: Secret | None = None
@@ -41,7 +39,7 @@ class PasswordWindow(ModalScreen[Secret | None]):
             window.border_title = Content(self._prompt)
             window.border_subtitle = "enter submits · esc cancels"
             yield Input(password=True, compact=True)
-            if self._prompt.startswith(NEW_PASSWORD):
+            if self._prompt.kind is PromptKind.NEW_PASSWORD:
                 yield self._note
 
     def on_mount(self) -> None:
@@ -51,7 +49,7 @@ class PasswordWindow(ModalScreen[Secret | None]):
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Return the password and clear the field."""
         value, event.input.value = event.value, ""
-        missing = self._missing(value) if self._prompt.startswith(NEW_PASSWORD) else ""
+        missing = self._missing(value) if self._prompt.kind is PromptKind.NEW_PASSWORD else ""
         if missing:
             self._note.update(missing)
         else:

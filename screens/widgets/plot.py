@@ -10,7 +10,7 @@ from hsmctl.screens.widgets.column import merge_spans
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
 from textual.geometry import Size
 
-from hsmctl.aws.metric_values import Sample
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.text_format import age
 
 _BLOCKS = " ▁▂▃▄▅▆▇█"

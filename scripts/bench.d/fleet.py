@@ -25,9 +25,9 @@ from urllib.parse import urlencode
 from urllib.request import urlopen
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests" / "support"))
+sys.path.insert(0, str(ROOT / "tests"))
 
-from certificates import root  # noqa: E402
+from support.initialization.certificates import root  # noqa: E402
 
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve  # noqa: E402
 from hsmctl.lab.aws.protocol import Answer, Call  # noqa: E402

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from measuring import ROOT
 
-sys.path += [str(ROOT / "tests"), str(ROOT / "tests" / "support")]
-from forked_runs import hsmctl, shell
+sys.path += [str(ROOT / "tests")]
 from slow.scratch_host import PROGRAM, lab_with_ca, libraries
+from support.forked_runs import hsmctl, shell
 
 KEYS = {"rsa": ("rsa:2048", "rsa2048"), "ec": ("ec -pkeyopt ec_paramgen_curve:P-256", "ecdsap256")}
 WITH_FILE = """pid /run/file.pid; events {} http { server { listen 127.0.0.1:9443 ssl; ssl_protocols TLSv1.3;

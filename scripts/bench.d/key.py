@@ -22,8 +22,8 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.secret import Secret
 from hsmctl.lab.hsm.new_objects import new_objects
 from hsmctl.lab.hsm.softhsm import TOKEN_KEY_BYTES, make_token, token_object, write_object
-from hsmctl.token.io.agent_tokens import AgentTokens
-from hsmctl.token.ports import Login, Token
+from hsmctl.token.io.agent_tokens import Token, Tokens
+from hsmctl.token.login import Login
 from hsmctl.token.rules.benchmarks import BENCHES, together
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.replica import Replica
@@ -155,7 +155,7 @@ def signing_in_c(program: Path, configuration: Path, kind: str) -> Iterator[subp
 def opened(folder: Path, configuration: Path) -> AbstractContextManager[Token]:
     user, _, password = PIN.partition(":")
     address = f"module:{MODULE}?token=bench&env=SOFTHSM2_CONF%3D{configuration}"
-    tokens = AgentTokens(SystemClock(), folder / "locks")
+    tokens = Tokens(SystemClock(), folder / "locks")
     return tokens.open(Replica(name="bench", address=address), Login(user, Secret(password)), time.monotonic() + 300)
 
 

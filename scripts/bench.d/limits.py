@@ -17,24 +17,24 @@ from pathlib import Path
 from types import SimpleNamespace
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "tests" / "support")]
+sys.path[:0] = [str(ROOT), str(ROOT / "tests")]
 
 # ruff: noqa: E402
-from command_run import hsmctl
-from connectivity import scenario
-from forked_runs import Ended, own_folder, start
-from parser_examples import examples
 from recorded.server import preload
-from scripted_terminal import PROMPT, ScriptedTerminal
-from world import CLUSTER, HSMS, NOW, FakeClock, World, aes
+from support.command_run import hsmctl
+from support.forked_runs import Ended, own_folder, start
+from support.host.scripted_terminal import PROMPT, ScriptedTerminal
+from support.net.connectivity import scenario
+from support.parser_examples import examples
+from support.world import CLUSTER, HSMS, NOW, FakeClock, World, aes, with_clients
 
+from hsmctl.app.root import run
 from hsmctl.base.errors import HsmctlError
-from hsmctl.change.io.journal import FileJournal
-from hsmctl.cli.root import run
-from hsmctl.cluster.rules.missed_changes import missed
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.host.io.cli_answers import users
 from hsmctl.host.io.cli_prompt import CliDialog
-from hsmctl.status.io.cloudtrail import AwsAuditLog
+from hsmctl.state.io.journal_file import FileJournal
 
 Work = Callable[[], int]
 TOO_LARGE = 0
@@ -113,7 +113,7 @@ def audit_log(size: int) -> Work:
             "nextToken": end != size and end,
         }
 
-    log = AwsAuditLog(lambda: SimpleNamespace(filter_log_events=page))
+    log = AwsAuditLog(with_clients(lambda *_: SimpleNamespace(filter_log_events=page)))
 
     def work() -> int:
         world = World()

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from measuring import HSMCTL, IMPORT_CLICK, ROOT, median, run, scratch_lab, show, show_growth
 
-sys.path.append(str(ROOT / "tests" / "support"))
-from connectivity import estate, row
+sys.path.append(str(ROOT / "tests"))
+from support.net.connectivity import estate, row
 
 ROUNDS, PAIRS_OF_A_CLIENT = 7, 32 * 3
 

@@ -15,10 +15,10 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT))
 HSMCTL = str(ROOT / ".venv" / "bin" / "hsmctl")
 
-from hsmctl.app import Hsmctl  # noqa: E402
 from hsmctl.base.secret import Secret  # noqa: E402
 from hsmctl.base.settings import Flags  # noqa: E402
 from hsmctl.base.settings_loader import load  # noqa: E402
+from hsmctl.connection import Connection  # noqa: E402
 from hsmctl.posture.posture import PostureOptions  # noqa: E402
 
 
@@ -39,20 +39,20 @@ def measure() -> None:
     os.environ |= dict(re.findall(r"export (\w+)=['\"]?([^'\"\n]+)", found))
     there = 1
     for number in (1, 10, 100):
-        plane = facade().aws.plane
+        plane = connection().aws.plane
         subnets = list(plane.clusters()[0].subnets.values())
         for _ in range(number - there):
             plane.create_cluster(hsm_type="hsm2m.medium", subnets=subnets, mode="FIPS", tags={})
         there = number
-        service = facade()
+        service = connection()
         began = time.perf_counter()
         report = service.posture.check(PostureOptions(seconds=300))
         took = time.perf_counter() - began
         print(f"{number:3} clusters: {service.aws.requests:4} requests, {took:5.1f} s, {len(report.results):,} results")
 
 
-def facade() -> Hsmctl:
-    return Hsmctl(load(Flags(lab=True), os.environ), lambda _: Secret(""))
+def connection() -> Connection:
+    return Connection(load(Flags(lab=True), os.environ), lambda _: Secret(""))
 
 
 if __name__ == "__main__":

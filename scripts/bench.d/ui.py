@@ -148,10 +148,10 @@ def a_lab() -> Iterator[dict[str, str]]:
 
 def child(scene: str) -> None:
     """An app over a world in memory, which says READY in its title line once the scene is whole."""
-    sys.path[:0] = [str(ROOT / "tests" / "support")]
+    sys.path[:0] = [str(ROOT / "tests")]
     from hsmctl.screens.app import HsmctlApp
     from hsmctl.screens.places.place import PlaceScreen
-    from world import CLUSTER
+    from support.world import CLUSTER
 
     from hsmctl.base.errors import Unreachable
 
@@ -187,7 +187,7 @@ def child(scene: str) -> None:
         while not holds():  # noqa: ASYNC110 - what is waited for are many things
             await asyncio.sleep(0.1)
 
-    Scene(world.hsmctl(), every=3_600.0, heeds=True).run()
+    Scene(world.hsmctl(), every=3_600.0, handles_signals=True).run()
 
 
 def world_of(scene: str):  # noqa: ANN201 - a World of the tests, and how many HSMs it has
@@ -195,7 +195,7 @@ def world_of(scene: str):  # noqa: ANN201 - a World of the tests, and how many H
     import threading
     from dataclasses import replace
 
-    from world import CLUSTER, World, hsm, seed_keys, three_hsms
+    from support.world import CLUSTER, World, hsm, seed_keys, three_hsms
 
     count, many = (16_666, 32) if scene != "hang" else (1_000, 8)
     world = World(keys=seed_keys(count))

@@ -9,12 +9,12 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from approval_files import write_bundle
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
-from key_token import TokenWorld
+from support.access.approval_files import write_bundle
+from support.key.key_token import TokenWorld
 
 from hsmctl.base.errors import ExitCode
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import timedelta
 from pathlib import Path
 
-import certificates
 import pytest
-from command_run import hsmctl
-from world import CLUSTER, NOW, World, lab_context
+from support.command_run import hsmctl
+from support.initialization import certificates
+from support.world import CLUSTER, NOW, World, lab_context
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 
 import pytest
-from command_run import hsmctl
-from world import World
+from support.command_run import hsmctl
+from support.world import World
 
+from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.root import root
 from hsmctl.cli.verb import Noun
 from hsmctl.host.rules.cli_messages import CATALOGUE
 from hsmctl.token.rules.return_values import NAMES, meaning

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-import certificates
 import pytest
-from command_run import Ran, hsmctl
-from world import CLUSTER, HSMS, NOW, World
+from support.command_run import Ran, hsmctl
+from support.initialization import certificates
+from support.world import CLUSTER, HSMS, NOW, World
 
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import ExitCode
 
 END = CLUSTER[-6:]

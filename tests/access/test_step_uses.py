@@ -5,22 +5,24 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-import world
+from support import world
 
-from hsmctl.access.client_setup_steps import CertificatePaths, client_uses, install_ca_step, set_certificate
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.client_setup import CertificatePaths, client_uses, install_ca_step, set_certificate
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.change.rules.plan import Action
 from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.io.ca_signing import create_ca
-from hsmctl.host.change_preconditions import AdminAccess, admin_uses
+from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.key_place import planned_key
 
 
 def test_an_admin_uses_keys_bundle_and_host() -> None:
     access = AdminAccess(cluster_id=world.CLUSTER, host="web", admin_key="pkcs11:token=vault;object=a", bundle="/b")
-    step = access.step(Action.ENROL_MFA, "enrol", key=planned_key("anna.pem"))
+    step = access.step(AccessAction.ENROL_MFA, "enrol", key=planned_key("anna.pem"))
     assert admin_uses(step, {}) == Uses(files=(f"{Path.cwd()}/anna.pem", "/b"), clients=("web",), tokens=("vault",))
 
 
@@ -31,7 +33,7 @@ def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
 
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
 def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
-    for action, runner in world.World().hsmctl(folder=tmp_path).playbook(noun).runners.items():
+    for action, runner in playbook_of(world.World().hsmctl(folder=tmp_path), noun).runners.items():
         step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "")
         assert runner.uses(step, {}).clients == ("web",), action
 

@@ -9,12 +9,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from approval_files import write_key
-from command_run import Ran, hsmctl
-from world import CLUSTER, HSMS, FakeClock, World
+from support.access.approval_files import write_key
+from support.command_run import Ran, hsmctl
+from support.world import CLUSTER, HSMS, FakeClock, World
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Denied, ExitCode
 
 END = CLUSTER[-6:]

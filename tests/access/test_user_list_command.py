@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from command_run import hsmctl
-from world import HSMS, World
+from support.command_run import hsmctl
+from support.world import HSMS, World
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from agent_conversation import VERSION, Asking
-from softhsm_token import MODULE, PASSWORD, USER, make_token
+from support.token.agent_conversation import VERSION, Asking
+from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 
 from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.inventory import Module

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
-from agent_conversation import LOGIN, VERSION, Asking
-from softhsm_token import PASSWORD, USER
+from support.token.agent_conversation import LOGIN, VERSION, Asking
+from support.token.softhsm_token import PASSWORD, USER
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.conversation import Conversation

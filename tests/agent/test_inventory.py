@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from agent_conversation import VERSION, Asking, flags_of
 from pkcs11 import Attribute, CertificateType, KeyType, ObjectClass, Session
-from softhsm_token import MODULE, PASSWORD, USER, make_token
+from support.token.agent_conversation import VERSION, Asking, flags_of
+from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 
 from hsmctl.agent import inventory
 from hsmctl.agent.ckr import Refused, ckr_name

@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable
 
 import pytest
-from agent_conversation import Asking
-from softhsm_token import MODULE
+from support.token.agent_conversation import Asking
+from support.token.softhsm_token import MODULE
 
 from hsmctl.agent import listing
 from hsmctl.agent.ckr import Refused

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tls_files import Authority
+from support.net.tls_files import Authority
 
 from hsmctl.agent.nested_tls import Stream, accept, connect
 

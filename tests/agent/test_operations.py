@@ -7,11 +7,11 @@ import hmac
 from typing import Any
 
 import pytest
-from agent_conversation import Asking, flags_of
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from support.token.agent_conversation import Asking, flags_of
 
 DATA = bytes(range(48))
 CBC, CTR = {"iv": bytes(16).hex()}, {"iv": (bytes(15) + b"\1").hex()}

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from agent_conversation import LOGIN
-from softhsm_token import MODULE, PASSWORD, make_token
+from support.token.agent_conversation import LOGIN
+from support.token.softhsm_token import MODULE, PASSWORD, make_token
 
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, PROTOCOL, read_frame, write_frame

@@ -14,7 +14,7 @@ import pytest
 from pkcs11 import Attribute, CertificateType, KeyType, Mechanism, ObjectClass
 from pkcs11 import Session as PythonSession
 from pkcs11.types import EncryptMixin
-from softhsm_token import MODULE, PASSWORD, USER
+from support.token.softhsm_token import MODULE, PASSWORD, USER
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.inventory import Module
@@ -23,10 +23,11 @@ from hsmctl.agent.operations_token import open_session
 from hsmctl.agent.proof import challenge, prove
 from hsmctl.base.evidence import Ok
 from hsmctl.lab.hsm.softhsm import copy_object, object_files, remove_object
-from hsmctl.sync.rules.compared_key import Cell, ComparedKey
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import compare
-from hsmctl.token.io.agent_replies import parse_keys
-from hsmctl.token.io.ecdsa import CryptographyVerifier
+from hsmctl.token.io.agent_requests import parse_keys
+from hsmctl.token.io.ecdsa import SignatureVerifier
 from hsmctl.token.rules import proof
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.key import ObjectClass as Class
@@ -164,7 +165,7 @@ def clone(module: Module, tokens: Path) -> Iterator[Token]:
 
 def row(*tokens: Token) -> ComparedKey:
     """The result of a deep check of the only private or secret key on these tokens."""
-    nonce, verifier = secrets.token_bytes(32), CryptographyVerifier()
+    nonce, verifier = secrets.token_bytes(32), SignatureVerifier()
     readings = []
     for number, token in enumerate(tokens):
         inventory = Inventory(

@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from certificates import root
-from emulated_aws import ACCOUNT, KEY_ID, REGION, SUBNET_IDS, ZONES, EmulatedAws
+from support.initialization.certificates import root
+from support.lab.emulated_aws import ACCOUNT, KEY_ID, REGION, SUBNET_IDS, ZONES, EmulatedAws
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.aws.errors import translated
-from hsmctl.aws.ports import Caller, CallerIdentity, ControlPlane
-from hsmctl.aws.session import Aws
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.aws.control_plane import ControlPlane
+from hsmctl.aws.errors import CloudHsmRefusal, translated
+from hsmctl.aws.session import Aws, Caller, StsIdentity
+from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 from hsmctl.lab.aws.router import Router
@@ -168,8 +168,8 @@ def test_unknown_states_are_kept_and_times_without_a_zone_are_utc(emulated: Emul
         (("AccessDeniedException", 403), Denied("cloudhsm:CreateHsm denied", "why"), "cloudhsm:CreateHsm"),
         (("ExpiredTokenException", 400), Denied("AWS session expired", "why"), "aws sso login"),
         (("UnrecognizedClientException", 400), Denied("AWS does not know these credentials", "why"), "aws sso login"),
-        (("CloudHsmInvalidRequestException", 400), Conflict("cloudhsm:CreateHsm refused", "why"), "hsmctl"),
-        (("CloudHsmResourceNotFoundException", 400), Conflict("cloudhsm:CreateHsm refused", "why"), "hsmctl"),
+        (("CloudHsmInvalidRequestException", 400), CloudHsmRefusal("cloudhsm:CreateHsm refused", "why"), "hsmctl"),
+        (("CloudHsmResourceNotFoundException", 400), CloudHsmRefusal("cloudhsm:CreateHsm refused", "why"), "hsmctl"),
         (
             ("CloudHsmInternalFailureException", 500),
             Unreachable("cloudhsm:CreateHsm failed", "CloudHsmInternalFailureException after 1 try: why"),
@@ -359,7 +359,7 @@ def test_a_value_that_boto3_refuses_is_a_usage_error(plane: ControlPlane) -> Non
 def test_the_caller_must_belong_to_the_contexts_account(emulated: EmulatedAws) -> None:
     aws = connect(emulated.url)
     us = Caller(account=ACCOUNT, arn=f"arn:aws:iam::{ACCOUNT}:user/lab")
-    identities: tuple[CallerIdentity, ...] = (aws.identity(), aws.identity(ACCOUNT))
+    identities: tuple[StsIdentity, ...] = (aws.identity(), aws.identity(ACCOUNT))
     assert [identity.caller() for identity in identities] == [us, us]
     with pytest.raises(Denied, match="wrong account"):
         aws.identity("999999999999").caller()

@@ -8,7 +8,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from hsmctl.aws.errors import translated
-from hsmctl.aws.throttling import TRIES, ThrottlingRetry
+from hsmctl.aws.session import TRIES, ThrottlingRetry
 from hsmctl.base.errors import Conflict, Unreachable
 
 

@@ -7,18 +7,17 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from full_disk import full_disk
-from world import CLUSTER, NOW, FakeClock
+from support.full_disk import full_disk
+from support.world import CLUSTER, NOW, FakeClock
 
-from hsmctl.base.errors import Denied, HsmctlError, Unreachable
-from hsmctl.base.file_errors import explained
+from hsmctl.base.errors import Denied, HsmctlError, Unreachable, explained
 from hsmctl.base.secret import Secret
-from hsmctl.change.io.hold_files import FileHolds
-from hsmctl.change.io.journal import FileJournal
-from hsmctl.change.rules.hold import Hold
-from hsmctl.cluster.io.initialization_files import FileInitializationStore
-from hsmctl.cluster.io.password_storage import PasswordFile
-from hsmctl.cluster.rules.initialization import Initialization
+from hsmctl.change.storage import Hold
+from hsmctl.initialization.io.password_storage import PasswordFile
+from hsmctl.state.io.hold_files import FileHolds
+from hsmctl.state.io.initialization_files import InitializationStore
+from hsmctl.state.io.journal_file import FileJournal
+from hsmctl.state.rules.initialization import Initialization
 
 HOLD = Hold(cluster_id=CLUSTER, reason="x", set_at=NOW, set_by="ops")
 
@@ -29,10 +28,10 @@ HOLD = Hold(cluster_id=CLUSTER, reason="x", set_at=NOW, set_by="ops")
         lambda path: list(FileJournal(path / "journal", FakeClock()).records()),
         lambda path: FileJournal(path / "journal", FakeClock()).append("a", {}),
         lambda path: FileHolds(path).put(HOLD),
-        lambda path: FileInitializationStore(path, FakeClock()).load(CLUSTER),
-        lambda path: FileInitializationStore(path, FakeClock()).save(Initialization(cluster_id=CLUSTER)),
-        lambda path: FileInitializationStore(path, FakeClock()).document(CLUSTER, "csr.pem"),
-        lambda path: FileInitializationStore(path, FakeClock()).note(CLUSTER, "x"),
+        lambda path: InitializationStore(path, FakeClock()).load(CLUSTER),
+        lambda path: InitializationStore(path, FakeClock()).save(Initialization(cluster_id=CLUSTER)),
+        lambda path: InitializationStore(path, FakeClock()).document(CLUSTER, "csr.pem"),
+        lambda path: InitializationStore(path, FakeClock()).note(CLUSTER, "x"),
     ],
     ids=["journal read", "journal written", "hold", "load", "save", "document", "note"],
 )

@@ -8,16 +8,17 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
-import world
+from support import world
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.change.io.journal import FileJournal
 from hsmctl.change.operations import Operations, Playbook, Runner
-from hsmctl.change.rules.operation import Found, OperationState, StepState
-from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step, plan_from_record
+from hsmctl.change.rules.operation import OperationState, StepResults, StepState
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, plan_from_record
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.state.io.journal_file import FileJournal
 
-ACTIONS = (Action.CREATE_HSM, Action.WAIT_HSM, Action.INITIALIZE)
+ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM, ClusterAction.INITIALIZE)
 
 
 class Killed(BaseException):
@@ -57,13 +58,13 @@ class Estate:
     """An operation of three steps, the point where its process dies, and the calls that were made."""
 
     path: Path
-    dies_before: Action | None = None
-    dies_after: Action | None = None
+    dies_before: str | None = None
+    dies_after: str | None = None
     """The process dies after this step happened and before the journal records it."""
     error: HsmctlError | None = None
     true: dict[str, bool] = field(default_factory=dict)
-    calls: list[Action] = field(default_factory=list)
-    looks: list[Action] = field(default_factory=list)
+    calls: list[str] = field(default_factory=list)
+    looks: list[str] = field(default_factory=list)
     locks: OneLock = field(default_factory=OneLock)
 
     def operations(self, name: str = "OP1") -> Operations:
@@ -72,8 +73,7 @@ class Estate:
             clock=clock,
             journal=FileJournal(self.path, clock),
             locks=self.locks,
-            identity=world.FakeIdentity(world.ACCOUNT, None, None),
-            cluster=lambda _: world.three_hsms(),
+            account=world.hsmctl().account,
             new_id=lambda: name,
             guard=lambda: None,
         )
@@ -81,26 +81,30 @@ class Estate:
     @property
     def playbook(self) -> Playbook:
         looking = Runner(self.run, self.look, lambda step, _: {"before": step.says})
-        runners = {Action.CREATE_HSM: looking, Action.WAIT_HSM: Runner(self.run), Action.INITIALIZE: looking}
+        runners = {
+            ClusterAction.CREATE_HSM: looking,
+            ClusterAction.WAIT_HSM: Runner(self.run),
+            ClusterAction.INITIALIZE: looking,
+        }
         return Playbook(runners, {"truth": self.read})
 
-    def run(self, step: Step, found: Found) -> Generator[str, None, Found]:
-        if step.action is self.dies_before:
+    def run(self, step: Step, found: StepResults) -> Generator[str, None, StepResults]:
+        if step.action == self.dies_before:
             raise Killed
         yield "calling"
         if self.error:
             raise self.error
         self.calls.append(step.action)
-        if step.action is self.dies_after:
+        if step.action == self.dies_after:
             raise Killed
         return {f"{step.action}-made": f"after {len(found)}"}
 
-    def look(self, step: Step, found: Found) -> Found | None:
+    def look(self, step: Step, found: StepResults) -> StepResults | None:
         assert found["before"] == step.says
         self.looks.append(step.action)
         return {f"{step.action}-made": "seen"} if step.action in self.calls else None
 
-    def read(self, precondition: Precondition, _: Found) -> Precondition:
+    def read(self, precondition: Precondition, _: StepResults) -> Precondition:
         holds = self.true.get(precondition.inputs["name"], True)
         return replace(precondition, holds=holds, why="" if holds else "it changed")
 
@@ -124,7 +128,7 @@ def plan(*preconditions: Precondition, own: tuple[Precondition, ...] = ()) -> Pl
 
 def truth(name: str) -> Precondition:
     return Precondition(
-        what=f"{name} is true", holds=True, grade=Grade.PROVED, key="truth", inputs={"name": name}, way_out="make it so"
+        what=f"{name} is true", holds=True, grade=Grade.PROVED, key="truth", inputs={"name": name}, fix="make it so"
     )
 
 
@@ -143,7 +147,7 @@ def test_a_plan_is_read_back_from_the_journal_unchanged(estate: Estate) -> None:
 
 @pytest.mark.parametrize("action", ACTIONS)
 @pytest.mark.parametrize("late", [False, True])
-def test_after_a_crash_at_any_step_every_step_happens_once(estate: Estate, action: Action, *, late: bool) -> None:
+def test_after_a_crash_at_any_step_every_step_happens_once(estate: Estate, action: str, *, late: bool) -> None:
     estate.dies_before, estate.dies_after = (None, action) if late else (action, None)
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
@@ -154,8 +158,8 @@ def test_after_a_crash_at_any_step_every_step_happens_once(estate: Estate, actio
     assert operation.left[0].state is StepState.UNCERTAIN
     list(estate.operations().resume("OP1", estate.playbook, confirmed=True))
 
-    changes = [each for each in estate.calls if each is not Action.WAIT_HSM]
-    assert changes == [Action.CREATE_HSM, Action.INITIALIZE]
+    changes = [each for each in estate.calls if each != ClusterAction.WAIT_HSM]
+    assert changes == [ClusterAction.CREATE_HSM, ClusterAction.INITIALIZE]
     assert estate.operations().find("OP1").state is OperationState.FINISHED
     assert set(estate.operations().find("OP1").found) == {"cluster_id", *(f"{each}-made" for each in ACTIONS)}
 
@@ -167,7 +171,7 @@ def test_a_step_without_an_answer_is_looked_for_and_a_refused_one_is_not(estate:
     assert estate.operations().find("OP1").left[0].state is StepState.UNCERTAIN
     estate.error = None
     list(estate.operations().resume("OP1", estate.playbook, confirmed=True))
-    assert estate.looks == [Action.CREATE_HSM]
+    assert estate.looks == [ClusterAction.CREATE_HSM]
 
     estate.error = Conflict("no such zone")
     with pytest.raises(Conflict, match="no such zone"):
@@ -177,36 +181,40 @@ def test_a_step_without_an_answer_is_looked_for_and_a_refused_one_is_not(estate:
 
 
 def test_a_step_that_may_have_happened_is_not_repeated(estate: Estate) -> None:
-    estate.dies_after = Action.CREATE_HSM
+    estate.dies_after = ClusterAction.CREATE_HSM
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
     blind = Playbook({action: Runner(estate.run) for action in ACTIONS})
     with pytest.raises(Conflict, match="may have happened"):
         list(estate.operations().resume("OP1", blind, confirmed=True))
-    assert estate.calls == [Action.CREATE_HSM]
+    assert estate.calls == [ClusterAction.CREATE_HSM]
 
 
 def test_resuming_a_destructive_step_needs_a_new_confirmation(estate: Estate) -> None:
-    estate.dies_before = Action.INITIALIZE
+    estate.dies_before = ClusterAction.INITIALIZE
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
     estate.dies_before = None
     with pytest.raises(UsageError) as refused:
         list(estate.operations().resume("OP1", estate.playbook, confirmed=False))
     assert refused.value.hint == f"--confirm {world.CLUSTER[-6:]}"
-    assert Action.INITIALIZE not in estate.calls
+    assert ClusterAction.INITIALIZE not in estate.calls
 
 
 def test_an_open_operation_blocks_new_plans_until_it_is_abandoned(estate: Estate) -> None:
-    estate.dies_after = Action.CREATE_HSM
+    estate.dies_after = ClusterAction.CREATE_HSM
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
     estate.dies_after = None
     with pytest.raises(Conflict, match="open operation") as refused:
         list(estate.operations("OP2").apply(plan(), estate.playbook))
     assert "operation resume OP1" in refused.value.hint
-    hindered = estate.operations().hindered(plan()).preconditions[0]
-    assert (hindered.met, hindered.waiver, hindered.why) == (False, "", f"OP1: {plan().title}")
+    with_preconditions = estate.operations().with_preconditions(plan()).preconditions[0]
+    assert (with_preconditions.met, with_preconditions.waiver, with_preconditions.why) == (
+        False,
+        "",
+        f"OP1: {plan().title}",
+    )
     list(estate.operations("OP3").apply(replace(plan(), cluster_id="cluster-zzzzzzzzzzz"), estate.playbook))
     assert estate.operations().abandon("OP1", "done by hand").reason == "done by hand"
     list(estate.operations("OP4").apply(plan(), estate.playbook))
@@ -219,7 +227,7 @@ def test_a_running_operation_can_be_neither_resumed_nor_abandoned(estate: Estate
     next(running)
     operations = estate.operations()
     assert operations.holder(operations.find("OP1")) == 4711
-    assert "running in process 4711" in operations.hindered(plan()).preconditions[0].why
+    assert "running in process 4711" in operations.with_preconditions(plan()).preconditions[0].why
     with pytest.raises(Conflict, match="being changed"):
         operations.abandon("OP1", "in a hurry")
     with pytest.raises(Conflict, match="being changed"):
@@ -228,13 +236,13 @@ def test_a_running_operation_can_be_neither_resumed_nor_abandoned(estate: Estate
 
 def test_a_plans_preconditions_are_checked_before_every_change(estate: Estate) -> None:
     events = estate.operations().apply(plan(truth("a")), estate.playbook)
-    while estate.calls != [Action.CREATE_HSM]:
+    while estate.calls != [ClusterAction.CREATE_HSM]:
         next(events)
     estate.true["a"] = False
     with pytest.raises(Conflict, match="requirement not met: a is true: it changed") as refused:
         list(events)
     assert refused.value.hint == "make it so"
-    assert estate.calls == [Action.CREATE_HSM, Action.WAIT_HSM]
+    assert estate.calls == [ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM]
     assert estate.operations().find("OP1").state is OperationState.OPEN
 
 
@@ -242,7 +250,7 @@ def test_a_steps_preconditions_are_checked_before_that_step_only(estate: Estate)
     estate.true["b"] = False
     with pytest.raises(Conflict, match="b is true"):
         list(estate.operations().apply(plan(own=(truth("b"),)), estate.playbook))
-    assert estate.calls == [Action.CREATE_HSM, Action.WAIT_HSM]
+    assert estate.calls == [ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM]
 
 
 def test_an_unmet_precondition_refuses_the_plan_unless_waived(estate: Estate) -> None:
@@ -272,7 +280,7 @@ def test_a_unique_start_or_end_of_an_id_is_enough(estate: Estate) -> None:
 
 
 def test_an_unknown_step_is_listed_and_cannot_be_resumed(estate: Estate) -> None:
-    newer = replace(plan(), steps=(Step(action=Action("melt-hsm"), says="melt"),))
+    newer = replace(plan(), steps=(Step(action="melt-hsm", says="melt"),))
     with pytest.raises(Conflict, match="does not know"):
         list(estate.operations().apply(newer, estate.playbook))
     assert estate.operations().find("OP1").steps[0].step.action == "melt-hsm"
@@ -280,7 +288,8 @@ def test_an_unknown_step_is_listed_and_cannot_be_resumed(estate: Estate) -> None
 
 def test_a_plan_without_an_account_needs_no_aws_credentials(estate: Estate) -> None:
     aws_is_away = replace(
-        estate.operations(), identity=world.FakeIdentity(world.ACCOUNT, None, Denied("no credentials"))
+        estate.operations(),
+        account=world.connected(aws=world.FakeAws(world.FakePlane(), error=Denied("no credentials"))).account,
     )
     list(aws_is_away.apply(replace(plan(), account="", cluster_id=None, subject="token:dr"), estate.playbook))
     assert estate.operations().find("OP1").target == "token:dr"

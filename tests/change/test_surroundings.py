@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import world
+from support import world
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context

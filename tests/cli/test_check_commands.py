@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 from xml.etree import ElementTree
 
 import pytest
-from command_run import hsmctl
-from connectivity import snapshot_file
 from prometheus_client.parser import text_string_to_metric_families
-from world import HSMS, World
+from support.command_run import hsmctl
+from support.net.connectivity import snapshot_file
+from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cli.junit_xml import junit_xml

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import click
 import pytest
-from approval_files import write_key
-from command_run import hsmctl
-from world import World, seed_keys
+from support.access.approval_files import write_key
+from support.command_run import hsmctl
+from support.world import World, seed_keys
 
+from hsmctl.app.root import NOUNS, root
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.parameters import OutputPath
-from hsmctl.cli.root import NOUNS, root
 from hsmctl.cli.verb import Noun, Shared, Verb
 
 WRITES = re.compile(r"(^|-)out$|^--save-|\b(write|save)\b.* (file|folder)\b|file to write|output file", re.IGNORECASE)

@@ -13,17 +13,18 @@ from pathlib import Path
 
 import pytest
 from click.shell_completion import ShellComplete
-from command_run import hsmctl
-from world import CLUSTER, HSMS, World, aes, lab_context
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, World, aes, lab_context
 
+from hsmctl.app import completion_names
+from hsmctl.app.commands.completion import VARIABLE
+from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.app.root import root
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Context
-from hsmctl.cli import completion_names
-from hsmctl.cli.commands.completion import VARIABLE
 from hsmctl.cli.output import Output
-from hsmctl.cli.root import root
 from hsmctl.cli.session import Session
-from hsmctl.sync.rules.history import PastCheck, PastReplica
+from hsmctl.state.rules.past_check import PastCheck, PastReplica
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 
@@ -31,7 +32,14 @@ def offered(world: World, line: str, folder: Path, context: Context | None = Non
     """What the shell offers for the last word of the line."""
     environ = {"HSMCTL_STATE_HOME": str(folder), "HSMCTL_CONFIG": str(folder / "config.toml")}
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ=environ)
-    session = Session(out=out, environ=environ, connect=lambda *_: world.hsmctl(context, folder=folder))
+    session = Session(
+        playbook=playbook_of,
+        with_warnings=with_warnings,
+        complete=completion_names.offered,
+        out=out,
+        environ=environ,
+        connect=lambda *_: world.hsmctl(context, folder=folder),
+    )
     *words, last = line.split(" ")
     found = ShellComplete(root, {"obj": session}, "hsmctl", VARIABLE).get_completions(words[1:], last)
     return [item.value for item in found]
@@ -71,7 +79,7 @@ def test_clusters_of_aws_are_kept_for_some_minutes(tmp_path: Path) -> None:
 
 def test_the_shell_waits_no_longer_than_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     world, answer = World(), threading.Event()
-    vars(world.plane)["clusters"] = lambda *_: answer.wait() and ()
+    world.plane.clusters = lambda *_: answer.wait() and ()
     monkeypatch.setattr(completion_names, "_LAB_LIMIT", 0.01)
     assert offered(world, "hsmctl hsm remove ", tmp_path) == []
     answer.set()
@@ -79,10 +87,10 @@ def test_the_shell_waits_no_longer_than_the_limit(tmp_path: Path, monkeypatch: p
 
 def test_keys_of_aws_come_from_the_last_check_without_a_login(tmp_path: Path) -> None:
     world, context = World(), replace(lab_context(), name="prod", kind=Context().kind, clusters=(CLUSTER,))
-    facade = world.hsmctl(context, folder=tmp_path)
-    replicas, now = (PastReplica(name=CLUSTER, keys=1, wrong=0),), facade.clock.now()
+    connection = world.hsmctl(context, folder=tmp_path)
+    replicas, now = (PastReplica(name=CLUSTER, keys=1, wrong=0),), connection.clock.now()
     check = PastCheck(at=now, scope=CLUSTER, verdict="in sync", says="", exit=0, keys=1, replicas=replicas)
-    facade.history.record(check, frozenset({Identity(ObjectClass.SECRET, b"1", b"tls")}))
+    connection.history.record(check, frozenset({Identity(ObjectClass.SECRET, b"1", b"tls")}))
     assert offered(world, "hsmctl key show ", tmp_path, context) == ["tls"]
 
 

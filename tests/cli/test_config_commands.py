@@ -6,14 +6,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import HSMS, World, lab_context
+from support.command_run import hsmctl
+from support.world import HSMS, World, lab_context
 
+from hsmctl.app.commands import config, doctor
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_loader import read
-from hsmctl.cli.commands import config, doctor
 from hsmctl.lab.hsm import softhsm
 
 

@@ -8,8 +8,8 @@ import os
 from pathlib import Path
 
 import pytest
-from command_run import Ran, hsmctl
-from world import World
+from support.command_run import Ran, hsmctl
+from support.world import World
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, DeviceError, ExitCode, HsmctlError, Partial, Unreachable, UsageError
@@ -35,7 +35,7 @@ class Failing(World):
         def clusters(ids: object = ()) -> tuple[Cluster, ...]:
             raise error
 
-        vars(self.plane)["clusters"] = clusters
+        self.plane.clusters = clusters
 
 
 @pytest.mark.parametrize(("error", "code", "word"), ERRORS, ids=[type(error).__name__ for error, _, _ in ERRORS])

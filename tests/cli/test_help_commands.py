@@ -12,15 +12,15 @@ from pathlib import Path
 
 import click
 import pytest
-from approval_files import write_bundle, write_key
-from command_run import SCRATCH, hsmctl
-from connectivity import scenario
-from world import World, customer_ca
+from support.access.approval_files import write_bundle, write_key
+from support.command_run import SCRATCH, hsmctl
+from support.net.connectivity import scenario
+from support.world import World, customer_ca
 
 from hsmctl import __version__
+from hsmctl.app.commands.help import Topic, topics
+from hsmctl.app.root import NOUNS, root
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.commands.help import Topic, topics
-from hsmctl.cli.root import NOUNS, root
 from hsmctl.cli.verb import Noun, Verb
 
 

@@ -7,10 +7,10 @@ import subprocess
 
 import pytest
 
+from hsmctl.app.man_page import EXIT_CODES, man_page
+from hsmctl.app.root import NOUNS
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.commands.help import MANUAL
-from hsmctl.cli.man_page import EXIT_CODES, man_page
-from hsmctl.cli.root import NOUNS
+from hsmctl.cli.manual import MANUAL
 
 
 def test_the_file_that_is_shipped_is_current() -> None:

@@ -9,9 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import Ran, hsmctl
-from operation_world import BEGUN, OTHER, with_operation
-from world import CLUSTER, ZONES, World, lab_context
+from support.command_run import Ran, hsmctl
+from support.screens.operation_world import BEGUN, OTHER, with_operation
+from support.world import CLUSTER, ZONES, World, lab_context
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import ExitCode, Interrupted, Unreachable
@@ -84,7 +84,7 @@ def test_an_interrupted_change_says_how_to_resume_and_resuming_creates_no_second
 
 def test_ctrl_c_at_a_password_prompt_leaves_no_open_operation(tmp_path: Path) -> None:
     world = World()
-    vars(world.plane)["create_hsm"] = raising(Interrupted("password of admin", "interrupted"))
+    world.plane.create_hsm = raising(Interrupted("password of admin", "interrupted"))
     assert hsmctl(world, "hsm", "add", folder=tmp_path).code == ExitCode.INTERRUPTED
     assert "no operations are open" in hsmctl(world, "operation", "list", folder=tmp_path).err
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from command_run import hsmctl
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from world import NOW, World
+from support.command_run import hsmctl
+from support.world import NOW, World
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import ExitCode
@@ -18,7 +18,7 @@ from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.text_format import age, counted, instant, shortened
 from hsmctl.cli.output import Format
 from hsmctl.cli.table import Column, details, display_width, table
-from hsmctl.cli.time_option import TimeOption
+from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.view import Case, Check, Level
 
 

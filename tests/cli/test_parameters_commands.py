@@ -7,11 +7,11 @@ from pathlib import Path
 
 import click
 import pytest
-from command_run import hsmctl
-from world import CLUSTER, HSMS, World
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, World
 
+from hsmctl.app.root import NOUNS, root
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.root import NOUNS, root
 from hsmctl.cli.verb import Noun, Verb
 
 

@@ -12,13 +12,13 @@ from pathlib import Path
 from types import FunctionType
 
 import pytest
-from approval_files import private_key, write_bundle
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
     Encoding,
     PrivateFormat,
     load_pem_private_key,
 )
+from support.access.approval_files import private_key, write_bundle
 
 from hsmctl import __version__
 from hsmctl.__main__ import interrupt

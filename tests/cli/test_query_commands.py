@@ -7,8 +7,8 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from command_run import hsmctl
-from world import CLUSTER, HSMS, NOW, World, aes, three_hsms
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, NOW, World, aes, three_hsms
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Denied, ExitCode, Unreachable

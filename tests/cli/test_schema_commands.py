@@ -13,17 +13,16 @@ from typing import Any
 
 import jsonschema
 import pytest
-from approval_files import write_bundle, write_key
-from command_run import hsmctl
-from operation_world import BEGUN, with_operation
-from schema_check import validate
-from world import HSMS, NOW, World
+from support.access.approval_files import write_bundle, write_key
+from support.command_run import hsmctl
+from support.schema_check import validate
+from support.screens.operation_world import BEGUN, with_operation
+from support.world import HSMS, NOW, World
 
 import hsmctl as package
+from hsmctl.app.commands import help as help_command
 from hsmctl.base.errors import Unreachable
-from hsmctl.change.io.hold_files import FileHolds
-from hsmctl.change.rules.hold import Hold
-from hsmctl.cli.commands import help as help_command
+from hsmctl.change.storage import Hold
 from hsmctl.cli.json_schema import view_schema
 from hsmctl.cli.view import View
 from hsmctl.token.rules.key import Proof, ProofKind
@@ -124,11 +123,11 @@ ON_A_TOKEN = {
     *("key.cert.export@1", "key.issue@1"),
     *("integration.list@1", "integration.show@1", "integration.plan@1", "integration.check@1"),
 }
-"""Answers that need a real token; tests/support/key_token.py checks them against their schemas."""
+"""Answers that need a real token; tests/support/key/key_token.py checks them against their schemas."""
 IN_A_TEAM = {"team.status@1", "team.unlock@1", "team.offline@1"}
 """Answers that need a shared state; tests/team checks them against their schemas."""
 WITH_KMS = {"kms.store.list@1", "kms.store.show@1", "kms.store.preflight@1", "kms.key.list@1", "kms.key.usage@1"}
-"""Answers that need KMS; tests/support/kms_world.py checks them against their schemas."""
+"""Answers that need KMS; tests/support/kms/kms_world.py checks them against their schemas."""
 AFTER_A_RESTORE = {"backup.drill@1"}
 """tests/recovery/test_drill.py checks it against its schema."""
 
@@ -168,8 +167,8 @@ def test_the_answer_of_a_command_matches_its_schema(schema: str, world: Callable
     write_bundle(tmp_path / "approve.json")
     write_key(tmp_path / "alice.pem")
     held = Hold(cluster_id="cluster-held0000000", reason="sole copy", set_at=NOW, set_by="ops")
-    FileHolds(tmp_path / "holds").put(held)
     here = with_operation(world())
+    here.estate.held[held.cluster_id] = held
     if schema in ("sync.history@1", "sync.report@1"):
         hsmctl(here, "sync", "check")
     if schema == "posture.diff@1":

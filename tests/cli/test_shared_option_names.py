@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import click
 
-from hsmctl.cli.root import root
+from hsmctl.app.root import root
 from hsmctl.cli.verb import SHARED, Noun, Shared
 
 

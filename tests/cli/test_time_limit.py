@@ -8,13 +8,13 @@ import time
 
 import click
 import pytest
-from command_run import hsmctl
-from memory_clients import HangingConsoles
-from world import HSMS, World
+from support.command_run import hsmctl
+from support.host.memory_clients import HangingConsoles
+from support.world import HSMS, World
 
+from hsmctl.app.root import root
 from hsmctl.base.alarm import alarm, alarm_paused, stopped_after, time_limit_error
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.cli.root import root
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.sync.commands import check_cluster
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from timeline_world import logged
+from support.status.timeline_world import logged
 
 from hsmctl.cluster.rules.audit_log import entry, gaps
 

@@ -6,8 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.cluster.rules.missed_changes import missed
+from hsmctl.cluster.rules.audit_log import AuditEntry, missed
 
 NOW = datetime(2026, 11, 23, 2, 10, tzinfo=UTC)
 

@@ -8,54 +8,56 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-import world
-from backup_world import FakeBackups
-from command_run import hsmctl
-from plan_world import opened, run
-from world import CLUSTER, NOW, World
+from support import world
+from support.cluster.backup_world import FakeBackups
+from support.cluster.plan_world import opened, run
+from support.command_run import hsmctl
+from support.world import CLUSTER, NOW, World
 
-from hsmctl.app import Hsmctl
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable, UsageError
-from hsmctl.change.rules.plan import Action
-from hsmctl.cluster.rules.backup import Freshness, shared_with
+from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.rules.backup import BackupAction, Freshness, shared_with
+from hsmctl.connection import Connection
 
 NEWEST = "backup-q2w3e4r5t6y"
 OLDER = "backup-aaaaaaaaaaa"
 
 
-def two(cluster: Cluster, folder: Path) -> tuple[World, Hsmctl, FakeBackups]:
+def two(cluster: Cluster, folder: Path) -> tuple[World, Connection, FakeBackups]:
     """A world whose cluster has two backups."""
-    outside, facade = opened(cluster, folder)
+    outside, connection = opened(cluster, folder)
     older = Backup(
         backup_id=OLDER, state=BackupState.READY, cluster_id=CLUSTER, created=NOW - timedelta(hours=30), arn="arn:older"
     )
     outside.plane.backup_list = (older, *outside.plane.backup_list)
-    backups = facade.backup.backups
+    backups = connection.use(AwsBackups)
     assert isinstance(backups, FakeBackups)
-    return outside, facade, backups
+    return outside, connection, backups
 
 
 def test_a_copy_is_waited_for_until_it_is_ready(tmp_path: Path) -> None:
-    _, facade, backups = two(world.three_hsms(), tmp_path)
+    _, connection, backups = two(world.three_hsms(), tmp_path)
     backups.copy(NEWEST, "eu-west-1")
-    plan = facade.backup.plan_copy(facade.backup.show(NEWEST), "eu-west-1")
-    assert run(facade, plan) == [Action.COPY_BACKUP, Action.WAIT_COPY]
-    (operation,) = facade.operations.all()
+    plan = connection.use(Backups).plan_copy(connection.use(Backups).show(NEWEST), "eu-west-1")
+    assert run(connection, plan) == [BackupAction.COPY_BACKUP, BackupAction.WAIT_COPY]
+    (operation,) = connection.operations.all()
     assert operation.found["copy_id"] == "backup-copy0000001"
     with pytest.raises(UsageError):
-        facade.backup.plan_copy(facade.backup.show(NEWEST), world.REGION)
+        connection.use(Backups).plan_copy(connection.use(Backups).show(NEWEST), world.REGION)
 
 
 def test_a_copy_shown_as_deleted_has_failed(tmp_path: Path) -> None:
-    _, facade, backups = two(world.three_hsms(), tmp_path)
+    _, connection, backups = two(world.three_hsms(), tmp_path)
     backups.becomes = BackupState.DELETED
     with pytest.raises(Conflict, match="failed"):
-        run(facade, facade.backup.plan_copy(facade.backup.show(NEWEST), "eu-west-1"))
+        run(connection, connection.use(Backups).plan_copy(connection.use(Backups).show(NEWEST), "eu-west-1"))
 
 
 def test_a_copy_whose_answer_was_lost_is_not_repeated(tmp_path: Path) -> None:
-    _, facade, backups = two(world.three_hsms(), tmp_path)
+    _, connection, backups = two(world.three_hsms(), tmp_path)
     copy = backups.copy
 
     def lost(backup_id: str, region: str) -> None:
@@ -64,22 +66,22 @@ def test_a_copy_whose_answer_was_lost_is_not_repeated(tmp_path: Path) -> None:
 
     backups.copy = lost  # type: ignore[method-assign]
     with pytest.raises(Unreachable):
-        run(facade, facade.backup.plan_copy(facade.backup.show(NEWEST), "eu-west-1"))
-    (operation,) = facade.operations.all()
-    list(facade.operations.resume(operation.operation_id, facade.playbook("backup"), confirmed=True))
+        run(connection, connection.use(Backups).plan_copy(connection.use(Backups).show(NEWEST), "eu-west-1"))
+    (operation,) = connection.operations.all()
+    list(connection.operations.resume(operation.operation_id, playbook_of(connection, "backup"), confirmed=True))
     assert len(backups.elsewhere["eu-west-1"]) == 1
 
 
 def test_an_older_backup_is_deleted_and_restored(tmp_path: Path) -> None:
-    _, facade, _ = two(world.three_hsms(), tmp_path)
-    plan = facade.backup.plan_delete(facade.backup.show(OLDER))
+    _, connection, _ = two(world.three_hsms(), tmp_path)
+    plan = connection.use(Backups).plan_delete(connection.use(Backups).show(OLDER))
     assert (plan.unmet, plan.confirmation) == ((), OLDER[-6:])
-    run(facade, plan)
-    deleted = facade.backup.show(OLDER)
+    run(connection, plan)
+    deleted = connection.use(Backups).show(OLDER)
     assert deleted.state is BackupState.PENDING_DELETION
-    run(facade, facade.backup.plan_restore(deleted))
-    assert facade.backup.show(OLDER).state is BackupState.READY
-    assert facade.backup.plan_restore(facade.backup.show(OLDER)).unmet
+    run(connection, connection.use(Backups).plan_restore(deleted))
+    assert connection.use(Backups).show(OLDER).state is BackupState.READY
+    assert connection.use(Backups).plan_restore(connection.use(Backups).show(OLDER)).unmet
 
 
 @pytest.mark.parametrize(
@@ -92,50 +94,50 @@ def test_an_older_backup_is_deleted_and_restored(tmp_path: Path) -> None:
     ],
 )
 def test_a_backup_that_is_still_needed_cannot_be_deleted(cluster: Cluster, name: str, why: str, tmp_path: Path) -> None:
-    outside, facade, _ = two(cluster, tmp_path)
-    plan = facade.backup.plan_delete(facade.backup.show(name))
+    outside, connection, _ = two(cluster, tmp_path)
+    plan = connection.use(Backups).plan_delete(connection.use(Backups).show(name))
     (unmet,) = plan.unmet
     assert why in unmet.why
     with pytest.raises(Conflict):
-        run(facade, plan)
+        run(connection, plan)
     assert all(backup.state is BackupState.READY for backup in outside.plane.backup_list)
 
 
 def test_a_backup_that_became_the_newest_cannot_be_deleted(tmp_path: Path) -> None:
-    outside, facade, _ = two(world.three_hsms(), tmp_path)
-    plan = facade.backup.plan_delete(facade.backup.show(OLDER))
+    outside, connection, _ = two(world.three_hsms(), tmp_path)
+    plan = connection.use(Backups).plan_delete(connection.use(Backups).show(OLDER))
     outside.plane.backup_list = outside.plane.backup_list[:1]
     with pytest.raises(Conflict, match="newest READY"):
-        run(facade, plan)
+        run(connection, plan)
 
 
 def test_a_backup_is_retained_and_released(tmp_path: Path) -> None:
-    _, facade, _ = two(world.three_hsms(), tmp_path)
-    run(facade, facade.backup.plan_retain(facade.backup.show(OLDER), for_ever=True))
-    assert facade.backup.show(OLDER).never_expires
-    run(facade, facade.backup.plan_retain(facade.backup.show(OLDER), for_ever=False))
-    assert not facade.backup.show(OLDER).never_expires
+    _, connection, _ = two(world.three_hsms(), tmp_path)
+    run(connection, connection.use(Backups).plan_retain(connection.use(Backups).show(OLDER), for_ever=True))
+    assert connection.use(Backups).show(OLDER).never_expires
+    run(connection, connection.use(Backups).plan_retain(connection.use(Backups).show(OLDER), for_ever=False))
+    assert not connection.use(Backups).show(OLDER).never_expires
 
 
 def test_sharing_adds_accounts_and_unsharing_removes_them(tmp_path: Path) -> None:
-    _, facade, backups = two(world.three_hsms(), tmp_path)
+    _, connection, backups = two(world.three_hsms(), tmp_path)
     for account in ("111122223333", "444455556666"):
-        run(facade, facade.backup.plan_share(facade.backup.show(OLDER), [account]))
-    assert facade.backup.inspect(OLDER).shared_with == ("111122223333", "444455556666")
+        run(connection, connection.use(Backups).plan_share(connection.use(Backups).show(OLDER), [account]))
+    assert connection.use(Backups).inspect(OLDER).shared_with == ("111122223333", "444455556666")
     statement = json.loads(backups.policies["arn:older"])["Statement"][0]
     assert set(statement["Action"]) == {"cloudhsm:CreateCluster", "cloudhsm:DescribeBackups"}
-    run(facade, facade.backup.plan_unshare(facade.backup.show(OLDER), ["111122223333"]))
-    assert facade.backup.inspect(OLDER).shared_with == ("444455556666",)
+    run(connection, connection.use(Backups).plan_unshare(connection.use(Backups).show(OLDER), ["111122223333"]))
+    assert connection.use(Backups).inspect(OLDER).shared_with == ("444455556666",)
     with pytest.raises(Conflict, match="not shared with 111122223333"):
-        facade.backup.plan_unshare(facade.backup.show(OLDER), ["111122223333"])
-    last = facade.backup.plan_unshare(facade.backup.show(OLDER), [])
-    happened = facade.backup.playbook().runners[last.steps[0].action].look
+        connection.use(Backups).plan_unshare(connection.use(Backups).show(OLDER), ["111122223333"])
+    last = connection.use(Backups).plan_unshare(connection.use(Backups).show(OLDER), [])
+    happened = connection.use(Backups).playbook().runners[last.steps[0].action].look
     assert happened(last.steps[0], {}) is None
-    run(facade, last)
+    run(connection, last)
     assert happened(last.steps[0], {}) == {}
     assert backups.policies == {}
     with pytest.raises(UsageError, match="12 digits"):
-        facade.backup.plan_share(facade.backup.show(OLDER), ["0815"])
+        connection.use(Backups).plan_share(connection.use(Backups).show(OLDER), ["0815"])
 
 
 @pytest.mark.parametrize(
@@ -152,11 +154,11 @@ def test_the_accounts_of_any_valid_policy_are_read(policy: str | None, accounts:
 
 
 def test_the_age_of_the_newest_backup_is_checked(tmp_path: Path) -> None:
-    outside, facade, _ = two(world.three_hsms(), tmp_path)
-    (cluster,) = facade.cluster.list()
+    outside, connection, _ = two(world.three_hsms(), tmp_path)
+    (cluster,) = connection.account.clusters()
 
     def freshness(cluster: Cluster, hours: int = 26) -> Freshness:
-        return facade.backup.check([cluster], timedelta(hours=hours))[0].freshness
+        return connection.use(Backups).check([cluster], timedelta(hours=hours))[0].freshness
 
     assert freshness(cluster) is Freshness.FRESH
     assert freshness(cluster, 3) is Freshness.OLD

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from emulated_aws import (
+from support.lab.emulated_aws import (
     KEY_ID,
     OTHER_REGION,
     REGION,
@@ -20,15 +20,14 @@ from emulated_aws import (
     claim,
     create,
 )
-from emulated_aws import cluster as described
-from world import NOW, FakeClock
+from support.lab.emulated_aws import cluster as described
+from support.world import NOW, FakeClock, connected
 
 from hsmctl.aws.cluster import BackupState
 from hsmctl.aws.session import Aws
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
-from hsmctl.change.io.hold_files import FileHolds
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
@@ -36,6 +35,7 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.backup import shared_with, sharing_policy
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS
+from hsmctl.state.io.hold_files import FileHolds
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def aws(emulated: EmulatedAws) -> Aws:
 
 
 def backups_of(aws: Aws) -> AwsBackups:
-    return AwsBackups(lambda: REGION, lambda region: aws.client("cloudhsmv2", region), aws.changing)
+    return AwsBackups(connected(aws=aws))
 
 
 def test_a_backup_is_copied_retained_deleted_restored_and_shared(
@@ -93,7 +93,7 @@ def test_a_cluster_is_created_with_all_options_and_modified(emulated: EmulatedAw
     )
     assert aws.plane.clusters([made.cluster_id])[0].backup_retention_days == 30
     cluster_id = active(emulated, hsms)
-    edits = AwsClusterEdits(aws.changing)
+    edits = AwsClusterEdits(connected(aws=aws))
     edits.tag(cluster_id, {"owner": "ops", "env": "test"})
     edits.untag(cluster_id, ["env"])
     edits.keep_backups(cluster_id, 120)
@@ -129,13 +129,13 @@ def test_key_counts_and_quotas_are_read_or_missing(tmp_path: Path) -> None:
         clock = FakeClock()
         slow = timedelta(seconds=45)  # between the moment a query ends in and its arrival
         clock.sleep((datetime.now(UTC) - slow - NOW).total_seconds())
-        metrics = AwsMetrics(lambda: aws.client("cloudwatch", REGION), clock)
+        metrics = AwsMetrics(connected(aws=aws, clock=clock))
         found = metrics.samples(
             cluster_id, [hsm["HsmId"], "hsm-aaaaaaaaaaa"], "HsmKeysTokenOccupied", timedelta(minutes=5)
         )
         assert [sample.value for sample in found[hsm["HsmId"]]] == [7.0]
         assert found["hsm-aaaaaaaaaaa"] == []
-        quota = AwsClusterPlacement(lambda service: aws.client(service, REGION)).quota()
+        quota = AwsClusterPlacement(connected(aws=aws)).quota()
         assert (quota.value, quota.documented) == (DOCUMENTED_CLUSTERS, True)
 
 

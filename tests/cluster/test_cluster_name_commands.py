@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from command_run import hsmctl
-from world import FakePlane, World, three_hsms
+from support.command_run import hsmctl
+from support.world import FakePlane, World, three_hsms
 
 from hsmctl.base.errors import ExitCode
 

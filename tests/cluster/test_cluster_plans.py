@@ -8,27 +8,30 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-import world
-from plan_world import STORE, opened, run
-from safety_check_data import FakeGrounds
-from world import CLUSTER, NOW, World
+from support import world
+from support.cluster.plan_world import STORE, opened, run
+from support.cluster.safety_check_data import FakeGrounds
+from support.world import CLUSTER, NOW, World
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.change.rules.hold import Hold
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.plan import Action, Effect
+from hsmctl.change.rules.plan import Effect
+from hsmctl.change.storage import Hold
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet
+from hsmctl.connection import Connection
 
 WANTED = NewCluster(subnets=("subnet-a", "subnet-b"), hsm_type="hsm2m.medium", mode="FIPS", tags={"Name": "orders"})
 BACKUP = "backup-q2w3e4r5t6y"
 
 
-def placement(facade: Hsmctl, *subnets: ClusterSubnet, most: int = 4, documented: bool = True) -> None:
+def placement(connection: Connection, *subnets: ClusterSubnet, most: int = 4, documented: bool = True) -> None:
     known = FakeGrounds(known=subnets, most=most, documented=documented)
-    vars(facade)["changes"] = replace(facade.changes, placement=known)
+    connection.outside[AwsClusterPlacement] = known
 
 
 def subnet(name: str, zone: str, vpc: str = "vpc-1", free: int = 9) -> ClusterSubnet:
@@ -36,10 +39,10 @@ def subnet(name: str, zone: str, vpc: str = "vpc-1", free: int = 9) -> ClusterSu
 
 
 def test_a_cluster_is_created_with_its_options(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
-    plan = facade.changes.plan_create(replace(WANTED, retention_days=30, network_type="IPV4"), {})
+    outside, connection = opened(world.three_hsms(), tmp_path)
+    plan = connection.use(Clusters).plan_create(replace(WANTED, retention_days=30, network_type="IPV4"), {})
     assert plan.unmet == ()
-    assert run(facade, plan) == [Action.CREATE_CLUSTER, Action.WAIT_CLUSTER]
+    assert run(connection, plan) == [ClusterAction.CREATE_CLUSTER, ClusterAction.WAIT_CLUSTER]
     made = list(outside.plane.held.values())[-1]
     assert (made.backup_retention_days, made.network_type, made.tags) == (30, "IPV4", {"Name": "orders"})
 
@@ -54,31 +57,31 @@ def test_a_cluster_is_created_with_its_options(tmp_path: Path) -> None:
     ],
 )
 def test_unsuitable_subnets_are_refused(subnets: list[ClusterSubnet], why: str, tmp_path: Path) -> None:
-    _, facade = opened(world.three_hsms(), tmp_path)
-    placement(facade, *subnets)
-    plan = facade.changes.plan_create(WANTED, {SafetyCheck.ZONES: "told to"})
+    _, connection = opened(world.three_hsms(), tmp_path)
+    placement(connection, *subnets)
+    plan = connection.use(Clusters).plan_create(WANTED, {SafetyCheck.ZONES: "told to"})
     (unmet,) = plan.unmet
     assert why in unmet.why
 
 
 def test_one_zone_needs_a_reason_and_dual_stack_needs_ipv6_prefixes(tmp_path: Path) -> None:
-    _, facade = opened(world.three_hsms(), tmp_path)
+    _, connection = opened(world.three_hsms(), tmp_path)
     one = replace(WANTED, subnets=("subnet-a",))
-    assert ["two zones" in each.what for each in facade.changes.plan_create(one, {}).unmet] == [True]
-    assert facade.changes.plan_create(one, {SafetyCheck.ZONES: "a test"}).unmet == ()
-    dual = facade.changes.plan_create(replace(WANTED, network_type="DUALSTACK"), {})
+    assert ["two zones" in each.what for each in connection.use(Clusters).plan_create(one, {}).unmet] == [True]
+    assert connection.use(Clusters).plan_create(one, {SafetyCheck.ZONES: "a test"}).unmet == ()
+    dual = connection.use(Clusters).plan_create(replace(WANTED, network_type="DUALSTACK"), {})
     assert ["IPv6" in each.what for each in dual.unmet] == [True]
 
 
 def test_the_accounts_quota_refuses_and_the_documented_default_does_not(tmp_path: Path) -> None:
-    _, facade = opened(world.three_hsms(), tmp_path)
+    _, connection = opened(world.three_hsms(), tmp_path)
     known = (subnet("a", "z1"), subnet("b", "z2"))
-    placement(facade, *known, most=1)
-    plan = facade.changes.plan_create(WANTED, {})
+    placement(connection, *known, most=1)
+    plan = connection.use(Clusters).plan_create(WANTED, {})
     assert plan.unmet == ()
     assert any("documented" in each.why for each in plan.preconditions)
-    placement(facade, *known, most=1, documented=False)
-    assert ["quota" in each.what for each in facade.changes.plan_create(WANTED, {}).unmet] == [True]
+    placement(connection, *known, most=1, documented=False)
+    assert ["quota" in each.what for each in connection.use(Clusters).plan_create(WANTED, {}).unmet] == [True]
 
 
 @pytest.mark.parametrize(
@@ -93,26 +96,26 @@ def test_the_accounts_quota_refuses_and_the_documented_default_does_not(tmp_path
     ],
 )
 def test_invalid_options_are_usage_errors(wrong: dict[str, object], tmp_path: Path) -> None:
-    _, facade = opened(world.three_hsms(), tmp_path)
+    _, connection = opened(world.three_hsms(), tmp_path)
     with pytest.raises(UsageError):
-        facade.changes.plan_create(replace(WANTED, **wrong), {})  # type: ignore[arg-type]
+        connection.use(Clusters).plan_create(replace(WANTED, **wrong), {})  # type: ignore[arg-type]
 
 
 def test_a_restore_uses_the_backups_mode_and_warns(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     outside.plane.backup_list = (replace(outside.plane.backup_list[0], mode="NON_FIPS"),)
     restored = replace(WANTED, mode="", backup=BACKUP)
-    plan = facade.changes.plan_create(restored, {})
+    plan = connection.use(Clusters).plan_create(restored, {})
     assert plan.steps[0].inputs["mode"] == "NON_FIPS"
     assert any("customer CA" in warning for warning in plan.warnings)
     with pytest.raises(Conflict, match="cannot be restored to a FIPS"):
-        facade.changes.plan_create(replace(restored, mode="FIPS"), {})
+        connection.use(Clusters).plan_create(replace(restored, mode="FIPS"), {})
     outside.plane.backup_list = (replace(outside.plane.backup_list[0], state=BackupState.PENDING_DELETION),)
     with pytest.raises(Conflict, match="READY"):
-        facade.changes.plan_create(restored, {})
+        connection.use(Clusters).plan_create(restored, {})
     with pytest.raises(Conflict, match="not found"):
-        facade.changes.plan_create(replace(restored, backup="backup-aaaaaaaaaaa"), {})
-    run(facade, plan)
+        connection.use(Clusters).plan_create(replace(restored, backup="backup-aaaaaaaaaaa"), {})
+    run(connection, plan)
     assert list(outside.plane.held.values())[-1].source_backup_id == BACKUP
 
 
@@ -121,13 +124,13 @@ def bare() -> Cluster:
 
 
 def test_only_a_cluster_without_hsms_can_be_deleted(tmp_path: Path) -> None:
-    outside, facade = opened(bare(), tmp_path)
-    plan = facade.changes.plan_delete(bare(), {})
+    outside, connection = opened(bare(), tmp_path)
+    plan = connection.use(Clusters).plan_delete(bare(), {})
     assert (plan.unmet, plan.destructive) == ((), True)
-    assert run(facade, plan) == [Action.DELETE_CLUSTER, Action.WAIT_DELETED]
+    assert run(connection, plan) == [ClusterAction.DELETE_CLUSTER, ClusterAction.WAIT_DELETED]
     assert outside.plane.held == {}
     with pytest.raises(Conflict, match="has 3 HSMs") as refused:
-        facade.changes.plan_delete(world.three_hsms(), {})
+        connection.use(Clusters).plan_delete(world.three_hsms(), {})
     assert "scale" in refused.value.hint
 
 
@@ -147,24 +150,24 @@ def unsaved(outside: World) -> None:
     ("bend", "key"), [(linked, SafetyCheck.KEY_STORE), (held, SafetyCheck.HOLD), (unsaved, SafetyCheck.RESTORABLE)]
 )
 def test_a_deletion_needs_its_safety_checks(bend: Callable[[World], None], key: SafetyCheck, tmp_path: Path) -> None:
-    outside, facade = opened(bare(), tmp_path)
+    outside, connection = opened(bare(), tmp_path)
     bend(outside)
-    plan = facade.changes.plan_delete(bare(), {})
+    plan = connection.use(Clusters).plan_delete(bare(), {})
     assert [each.key for each in plan.unmet] == [key]
     with pytest.raises(Conflict):
-        run(facade, plan)
+        run(connection, plan)
     assert CLUSTER in outside.plane.held
 
 
 def test_a_shorter_retention_must_be_confirmed(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
-    longer = facade.changes.plan_retention(world.three_hsms(), 120)
-    shorter = facade.changes.plan_retention(world.three_hsms(), 10)
+    outside, connection = opened(world.three_hsms(), tmp_path)
+    longer = connection.use(Clusters).plan_retention(world.three_hsms(), 120)
+    shorter = connection.use(Clusters).plan_retention(world.three_hsms(), 10)
     assert (longer.steps[0].effect, shorter.steps[0].effect) == (Effect.CHANGE, Effect.DESTROY)
-    run(facade, longer)
+    run(connection, longer)
     assert outside.plane.held[CLUSTER].backup_retention_days == 120
     with pytest.raises(UsageError):
-        facade.changes.plan_retention(world.three_hsms(), 5)
+        connection.use(Clusters).plan_retention(world.three_hsms(), 5)
 
 
 def old() -> Cluster:
@@ -175,37 +178,41 @@ def old() -> Cluster:
 
 
 def test_a_migration_warns_and_can_be_rolled_back_in_time(tmp_path: Path) -> None:
-    outside, facade = opened(old(), tmp_path)
-    plan = facade.changes.plan_migrate(old(), "hsm2m.medium", {})
+    outside, connection = opened(old(), tmp_path)
+    plan = connection.use(Clusters).plan_migrate(old(), "hsm2m.medium", {})
     assert (plan.unmet, plan.destructive) == ((), True)
     assert any("24 hours" in warning for warning in plan.warnings)
-    assert run(facade, plan) == [Action.MODIFY_CLUSTER, Action.WAIT_CLUSTER]
+    assert run(connection, plan) == [ClusterAction.MODIFY_CLUSTER, ClusterAction.WAIT_CLUSTER]
     new = outside.plane.held[CLUSTER]
     assert new.hsm_type == "hsm2m.medium"
     with pytest.raises(Conflict, match="cannot be rolled back"):
-        facade.changes.plan_migrate(new, "hsm1.medium", {})
+        connection.use(Clusters).plan_migrate(new, "hsm1.medium", {})
     open_ = replace(new, rollback_until=NOW + timedelta(hours=20))
-    assert "roll back" in facade.changes.plan_migrate(open_, "hsm1.medium", {}).title
+    assert "roll back" in connection.use(Clusters).plan_migrate(open_, "hsm1.medium", {}).title
     with pytest.raises(Conflict, match="already"):
-        facade.changes.plan_migrate(new, "hsm2m.medium", {})
+        connection.use(Clusters).plan_migrate(new, "hsm2m.medium", {})
 
 
 def test_a_migration_needs_its_safety_checks(tmp_path: Path) -> None:
-    outside, facade = opened(old(), tmp_path)
+    outside, connection = opened(old(), tmp_path)
     outside.estate.keys[world.HSMS[0]] = (1.0,)
-    assert [each.key for each in facade.changes.plan_migrate(old(), "hsm2m.medium", {}).unmet] == [SafetyCheck.COUNTS]
+    assert [each.key for each in connection.use(Clusters).plan_migrate(old(), "hsm2m.medium", {}).unmet] == [
+        SafetyCheck.COUNTS
+    ]
     outside.estate.keys.clear()
     many = replace(old(), hsms=tuple(world.hsm(f"hsm-{number:011}", world.ZONES[0], None) for number in range(28)))
-    assert ["27" in each.what for each in facade.changes.plan_migrate(many, "hsm2m.medium", {}).unmet] == [True]
+    assert ["27" in each.what for each in connection.use(Clusters).plan_migrate(many, "hsm2m.medium", {}).unmet] == [
+        True
+    ]
     run_state = replace(old(), state=ClusterState.MODIFY_IN_PROGRESS)
     outside.plane.held[CLUSTER] = run_state
     with pytest.raises(Conflict, match="modify_in_progress"):
-        run(facade, facade.changes.plan_migrate(run_state, "hsm2m.medium", {}))
+        run(connection, connection.use(Clusters).plan_migrate(run_state, "hsm2m.medium", {}))
 
 
 def test_tags_are_set_and_removed(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
-    run(facade, facade.changes.plan_tag(world.three_hsms(), {"owner": "payments"}))
+    outside, connection = opened(world.three_hsms(), tmp_path)
+    run(connection, connection.use(Clusters).plan_tag(world.three_hsms(), {"owner": "payments"}))
     assert outside.plane.held[CLUSTER].tags == {"Name": "lab", "owner": "payments"}
-    run(facade, facade.changes.plan_untag(world.three_hsms(), ["Name", "none"]))
+    run(connection, connection.use(Clusters).plan_untag(world.three_hsms(), ["Name", "none"]))
     assert outside.plane.held[CLUSTER].tags == {"owner": "payments"}

@@ -9,16 +9,15 @@ from datetime import timedelta
 from itertools import count
 
 import pytest
-import world
+from support import world
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied
-from hsmctl.change.operations import Operations, Playbook
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepStarted
-from hsmctl.change.rules.plan import Action, Precondition
-from hsmctl.cluster.cluster_runners import ClusterRunners
-from hsmctl.cluster.clusters import ClusterService
-from hsmctl.cluster.hsm_runners import HsmRunners
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
+from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.rules.actions import ClusterAction
 
 EQUAL = Precondition(what="equal counts", holds=True)
 
@@ -49,30 +48,16 @@ class Estate:
         self.plane = world.FakePlane(*clusters)
         self.refusal: Denied | None = None
         self.aws = world.FakeAws(self.plane)
-        identity = self.aws.identity(None)
-        lifecycle = ClusterRunners(
-            clock=self.clock, plane=self.plane, edits=world.FakeEdits(self.plane), every=15, late=60
-        )
         ids = (f"OP{number}" for number in count(1))
-        operations = Operations(
-            clock=self.clock,
-            journal=self.journal,
-            locks=self.locks,
-            identity=identity,
-            cluster=lifecycle.cluster,
-            new_id=lambda: next(ids),
-            guard=self.guard,
+        connection = world.connected(
+            {}, world.aws_context(), clock=self.clock, journal=self.journal, locks=self.locks, aws=self.aws
         )
-        life = HsmRunners(
-            clock=self.clock, plane=self.plane, cluster=lifecycle.cluster, counts=lambda _: EQUAL, every=15, late=60
-        )
-        self.service = ClusterService(
-            clock=self.clock,
-            plane=self.plane,
-            identity=identity,
-            operations=operations,
-            lifecycle=lifecycle,
-            playbook=lambda: Playbook({**self.service.lifecycle.runners(), **life.runners()}),
+        connection.outside[AwsClusterEdits] = world.FakeEdits(self.plane)
+        connection.operations = replace(connection.operations, new_id=lambda: next(ids), guard=self.guard)
+        self.service, self.account, self.operations = (
+            connection.use(ClusterSteps),
+            connection.account,
+            connection.operations,
         )
 
     def guard(self) -> str | None:
@@ -94,7 +79,7 @@ def test_a_cluster_is_created_and_waited_for() -> None:
     estate = Estate()
     plan = estate.service.plan_create(["subnet-1", "subnet-2"], hsm_type="hsm2m.medium", mode="FIPS", tags={"a": "b"})
 
-    assert done(estate.service.apply(plan)) == [Action.CREATE_CLUSTER, Action.WAIT_CLUSTER]
+    assert done(estate.service.apply(plan)) == [ClusterAction.CREATE_CLUSTER, ClusterAction.WAIT_CLUSTER]
     (made,) = estate.plane.held.values()
     assert made.state is ClusterState.UNINITIALIZED
     assert made.tags == {"a": "b"}
@@ -104,25 +89,25 @@ def test_a_cluster_is_created_and_waited_for() -> None:
 def test_hsms_are_created_one_after_the_other_or_together() -> None:
     estate = Estate(world.three_hsms())
     zones = world.ZONES[:2]
-    one_by_one = estate.service.plan_add_hsms(estate.service.only(None), zones)
-    together = estate.service.plan_add_hsms(estate.service.only(None), zones, together=True)
+    one_by_one = estate.service.plan_add_hsms(estate.account.only(None), zones)
+    together = estate.service.plan_add_hsms(estate.account.only(None), zones, together=True)
 
-    assert [step.action for step in one_by_one.steps] == [Action.CREATE_HSM, Action.WAIT_HSM] * 2
-    assert [step.action for step in together.steps] == [Action.CREATE_HSM] * 2 + [Action.WAIT_HSM] * 2
+    assert [step.action for step in one_by_one.steps] == [ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM] * 2
+    assert [step.action for step in together.steps] == [ClusterAction.CREATE_HSM] * 2 + [ClusterAction.WAIT_HSM] * 2
     done(estate.service.apply(one_by_one))
-    assert len(estate.service.only(None).active_hsms) == 5
+    assert len(estate.account.only(None).active_hsms) == 5
 
 
 def test_before_activation_only_one_hsm_can_be_added() -> None:
     estate = Estate(replace(world.three_hsms(), state=ClusterState.UNINITIALIZED, hsms=()))
-    assert estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1]).steps
+    assert estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1]).steps
     with pytest.raises(Conflict, match="exactly one"):
-        estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:2])
+        estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:2])
 
 
 def test_every_step_is_journaled_before_and_after_and_the_cluster_is_locked() -> None:
     estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1])
+    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
     events = estate.service.apply(plan)
 
     next(event for event in events if isinstance(event, StepStarted))
@@ -140,7 +125,7 @@ def test_every_step_is_journaled_before_and_after_and_the_cluster_is_locked() ->
 
 def test_a_step_is_refused_if_the_clusters_state_has_changed() -> None:
     estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1])
+    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
     estate.plane.held[world.CLUSTER] = replace(world.three_hsms(), state=ClusterState.MODIFY_IN_PROGRESS)
 
     with pytest.raises(Conflict, match="modify_in_progress"):
@@ -150,7 +135,7 @@ def test_a_step_is_refused_if_the_clusters_state_has_changed() -> None:
 
 def test_a_plan_that_is_too_old_is_refused() -> None:
     estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1])
+    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
     estate.clock.sleep(timedelta(minutes=16).total_seconds())
 
     with pytest.raises(Conflict, match="older"):
@@ -159,7 +144,7 @@ def test_a_plan_that_is_too_old_is_refused() -> None:
 
 def test_a_plan_of_another_account_is_refused() -> None:
     estate = Estate(world.three_hsms())
-    plan = replace(estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1]), account="999999999999")
+    plan = replace(estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1]), account="999999999999")
 
     with pytest.raises(Denied, match="999999999999"):
         list(estate.service.apply(plan))
@@ -167,7 +152,7 @@ def test_a_plan_of_another_account_is_refused() -> None:
 
 def test_a_read_only_context_is_checked_first() -> None:
     estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1])
+    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
     estate.refusal = Denied("context prod", "it is read-only")
 
     with pytest.raises(Denied, match="read-only"):
@@ -177,7 +162,7 @@ def test_a_read_only_context_is_checked_first() -> None:
 
 def test_an_hsm_that_disappears_while_waiting_is_a_conflict() -> None:
     estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.service.only(None), world.ZONES[:1])
+    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
     events = estate.service.apply(plan)
 
     for event in events:
@@ -203,20 +188,21 @@ def test_waiting_stops_if_the_cluster_failed(state: ClusterState) -> None:
 
 def test_the_cluster_can_be_left_out_only_if_there_is_one() -> None:
     other = replace(world.three_hsms(), cluster_id="cluster-zzzzzzzzzzz")
-    assert Estate(world.three_hsms()).service.only(None).cluster_id == world.CLUSTER
+    assert Estate(world.three_hsms()).account.only(None).cluster_id == world.CLUSTER
     with pytest.raises(Conflict, match="2 clusters in"):
-        Estate(world.three_hsms(), other).service.only(None)
+        Estate(world.three_hsms(), other).account.only(None)
     with pytest.raises(Conflict, match="not found"):
-        Estate().service.show("cluster-zzzzzzzzzzz")
+        Estate().account.cluster("cluster-zzzzzzzzzzz")
 
 
 def test_a_context_with_clusters_lists_only_those() -> None:
     other = replace(world.three_hsms(), cluster_id="cluster-zzzzzzzzzzz")
-    service = replace(Estate(world.three_hsms(), other).service, wanted=[other.cluster_id])
-    assert [cluster.cluster_id for cluster in service.list()] == [other.cluster_id]
-    assert service.only(None).cluster_id == other.cluster_id
+    outside = world.World(plane=world.FakePlane(world.three_hsms(), other))
+    account = outside.hsmctl(replace(world.lab_context(), clusters=(other.cluster_id,))).account
+    assert [cluster.cluster_id for cluster in account.clusters()] == [other.cluster_id]
+    assert account.only(None).cluster_id == other.cluster_id
 
 
 def test_deleted_clusters_are_not_listed() -> None:
     gone = replace(world.three_hsms(), state=ClusterState.DELETED)
-    assert Estate(gone).service.list() == ()
+    assert Estate(gone).account.clusters() == ()

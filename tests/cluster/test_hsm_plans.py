@@ -10,20 +10,23 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-import world
-from memory_aws import CREATION_FAILED
-from plan_world import STORE, opened, run
-from world import CLUSTER, HSMS, NOW, ZONES, World
+from support import world
+from support.aws.memory_aws import CREATION_FAILED
+from support.cluster.plan_world import STORE, opened, run
+from support.world import CLUSTER, HSMS, NOW, ZONES, World
 
-from hsmctl.app import Hsmctl
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.change.rules.event import StepDone
-from hsmctl.change.rules.hold import Hold
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.plan import Action, Plan
-from hsmctl.cluster.hsm_plans import wanted_counts
+from hsmctl.change.rules.plan import Plan
+from hsmctl.change.storage import Hold
+from hsmctl.cluster.hsms import Hsms, wanted_counts
+from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.scale import balanced_counts, scale_change
+from hsmctl.connection import Connection
 
 TOLD = {SafetyCheck.SIZE: "told to", SafetyCheck.ZONES: "told to"}
 
@@ -34,15 +37,15 @@ def four() -> Cluster:
     return replace(cluster, hsms=(*cluster.hsms, world.hsm("hsm-ddddddddddd", ZONES[0], "127.16.1.11")))
 
 
-def removal(facade: Hsmctl, *names: str, waivers: Mapping[SafetyCheck, str] | None = None) -> Plan:
-    return facade.hsm.plan_remove(facade.cluster.only(None), names, waivers or {})
+def removal(connection: Connection, *names: str, waivers: Mapping[SafetyCheck, str] | None = None) -> Plan:
+    return connection.use(Hsms).plan_remove(connection.account.only(None), names, waivers or {})
 
 
 def test_an_hsm_is_removed_if_all_checks_pass(tmp_path: Path) -> None:
-    outside, facade = opened(four(), tmp_path)
-    plan = removal(facade, "hsm-ddddddddddd")
+    outside, connection = opened(four(), tmp_path)
+    plan = removal(connection, "hsm-ddddddddddd")
     assert (plan.unmet, plan.destructive) == ((), True)
-    assert run(facade, plan) == [Action.DELETE_HSM, Action.WAIT_GONE]
+    assert run(connection, plan) == [ClusterAction.DELETE_HSM, ClusterAction.WAIT_GONE]
     assert [hsm.hsm_id for hsm in outside.plane.held[CLUSTER].hsms] == list(HSMS)
 
 
@@ -91,7 +94,7 @@ class Trip:
     bend: Callable[[World], None]
     key: SafetyCheck
     why: str
-    way_out: str
+    fix: str
     cluster: Callable[[], Cluster] = four
     leaves: tuple[str, ...] = ("hsm-ddddddddddd",)
     waivers: Mapping[SafetyCheck, str] = field(default_factory=dict)
@@ -116,45 +119,46 @@ TRIPS = (
     ),
     Trip(
         lambda outside: outside.estate.keys.update({"hsm-ddddddddddd": (9.0,)}),
-        SafetyCheck.RICHEST,
+        SafetyCheck.MOST_KEYS,
         "hsm-ddddddddddd holds 9, the others 5",
         "another HSM",
-        waivers={SafetyCheck.COUNTS: "told to", SafetyCheck.RICHEST: "told to"},
+        waivers={SafetyCheck.COUNTS: "told to", SafetyCheck.MOST_KEYS: "told to"},
     ),
 )
 
 
 @pytest.mark.parametrize("trip", TRIPS, ids=lambda trip: f"{trip.key}-{trip.bend.__name__}")
 def test_each_safety_check_fails_alone_with_its_reason_and_fix(trip: Trip, tmp_path: Path) -> None:
-    outside, facade = opened(trip.cluster(), tmp_path)
+    outside = world.World(plane=world.FakePlane(trip.cluster()))
+    connection = outside.hsmctl(world.aws_context(), folder=tmp_path)
     trip.bend(outside)
-    plan = removal(facade, *trip.leaves, waivers=trip.waivers)
+    plan = removal(connection, *trip.leaves, waivers=trip.waivers)
 
     assert {each.key for each in plan.unmet} == {trip.key}
     unmet = plan.unmet[0]
     assert trip.why in unmet.why
-    assert trip.way_out in unmet.way_out
+    assert trip.fix in unmet.fix
     before = outside.plane.held[CLUSTER]
     with pytest.raises(Conflict):
-        run(facade, plan)
+        run(connection, plan)
     assert outside.plane.held[CLUSTER] == before
 
 
 @pytest.mark.parametrize("bend", [uncounted, counts_denied])
 def test_unknown_key_counts_refuse_unless_waived(bend: Callable[[World], None], tmp_path: Path) -> None:
-    outside, facade = opened(four(), tmp_path)
+    outside, connection = opened(four(), tmp_path)
     bend(outside)
-    unknown = {each.key for each in removal(facade, "hsm-ddddddddddd").unmet}
-    assert unknown == {SafetyCheck.COUNTS, SafetyCheck.RICHEST}
-    told = {SafetyCheck.COUNTS: "CloudWatch is down", SafetyCheck.RICHEST: "CloudWatch is down"}
-    assert removal(facade, "hsm-ddddddddddd", waivers=told).unmet == ()
+    unknown = {each.key for each in removal(connection, "hsm-ddddddddddd").unmet}
+    assert unknown == {SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS}
+    told = {SafetyCheck.COUNTS: "CloudWatch is down", SafetyCheck.MOST_KEYS: "CloudWatch is down"}
+    assert removal(connection, "hsm-ddddddddddd", waivers=told).unmet == ()
 
 
 def test_a_removal_that_leaves_one_zone_is_refused(tmp_path: Path) -> None:
     cluster = four()
     cluster = replace(cluster, hsms=(cluster.hsms[0], cluster.hsms[3], cluster.hsms[1]))
-    _, facade = opened(cluster, tmp_path)
-    assert {each.key for each in removal(facade, HSMS[1]).unmet} == {SafetyCheck.ZONES}
+    _, connection = opened(cluster, tmp_path)
+    assert {each.key for each in removal(connection, HSMS[1]).unmet} == {SafetyCheck.ZONES}
 
 
 @pytest.mark.parametrize(
@@ -168,10 +172,10 @@ def test_a_removal_that_leaves_one_zone_is_refused(tmp_path: Path) -> None:
 def test_a_check_is_repeated_just_before_each_removal(bend: Callable[[World], None], says: str, tmp_path: Path) -> None:
     cluster = four()
     cluster = replace(cluster, hsms=(*cluster.hsms, world.hsm("hsm-eeeeeeeeeee", ZONES[1], "127.16.2.11")))
-    outside, facade = opened(cluster, tmp_path)
-    plan = removal(facade, "hsm-ddddddddddd", "hsm-eeeeeeeeeee")
+    outside, connection = opened(cluster, tmp_path)
+    plan = removal(connection, "hsm-ddddddddddd", "hsm-eeeeeeeeeee")
     assert plan.unmet == ()
-    events = facade.operations.apply(plan, facade.playbook("cluster"))
+    events = connection.operations.apply(plan, playbook_of(connection, "cluster"))
     for event in events:
         if isinstance(event, StepDone) and event.number == 2:
             bend(outside)
@@ -182,26 +186,26 @@ def test_a_check_is_repeated_just_before_each_removal(bend: Callable[[World], No
 
 
 def test_a_key_store_keeps_two_hsms_in_two_zones(tmp_path: Path) -> None:
-    outside, facade = opened(four(), tmp_path)
+    outside, connection = opened(four(), tmp_path)
     store_linked(outside)
     told = dict.fromkeys(set(SafetyCheck) - {SafetyCheck.KEY_STORE}, "told to")
     for total in range(6):
         if total == 4:
             continue
-        plan = facade.hsm.plan_scale(four(), wanted_counts(four(), total, None), told)
+        plan = connection.use(Hsms).plan_scale(four(), wanted_counts(four(), total, None), told)
         assert bool(plan.unmet) == (total < 2), total
-    per_zone = facade.hsm.plan_scale(four(), {ZONES[0]: 2, ZONES[1]: 0, ZONES[2]: 0}, told)
+    per_zone = connection.use(Hsms).plan_scale(four(), {ZONES[0]: 2, ZONES[1]: 0, ZONES[2]: 0}, told)
     assert {each.key for each in per_zone.unmet} == {SafetyCheck.KEY_STORE}
 
 
 def test_before_activation_key_counts_are_not_checked(tmp_path: Path) -> None:
     cluster = world.three_hsms()
     cluster = replace(cluster, state=ClusterState.UNINITIALIZED, hsms=cluster.hsms[:1])
-    outside, facade = opened(cluster, tmp_path)
+    outside, connection = opened(cluster, tmp_path)
     outside.estate.keys_error = Unreachable("CloudWatch")
-    plan = removal(facade, HSMS[0], waivers=TOLD)
+    plan = removal(connection, HSMS[0], waivers=TOLD)
     assert plan.unmet == ()
-    assert run(facade, plan) == [Action.DELETE_HSM, Action.WAIT_GONE]
+    assert run(connection, plan) == [ClusterAction.DELETE_HSM, ClusterAction.WAIT_GONE]
 
 
 def new_backup(outside: World) -> None:
@@ -220,14 +224,16 @@ def new_backup(outside: World) -> None:
 
 
 def test_scaling_to_zero_records_the_last_backup(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     new_backup(outside)
-    plan = facade.hsm.plan_scale(world.three_hsms(), dict.fromkeys(ZONES, 0), TOLD)
+    plan = connection.use(Hsms).plan_scale(world.three_hsms(), dict.fromkeys(ZONES, 0), TOLD)
     assert plan.unmet == ()
     assert "without HSMs" in plan.warnings[0]
-    assert run(facade, plan) == [Action.DELETE_HSM, Action.WAIT_GONE] * 3 + [Action.WAIT_BACKUP]
+    assert run(connection, plan) == [ClusterAction.DELETE_HSM, ClusterAction.WAIT_GONE] * 3 + [
+        ClusterAction.WAIT_BACKUP
+    ]
     assert outside.plane.held[CLUSTER].hsms == ()
-    (operation,) = facade.operations.all()
+    (operation,) = connection.operations.all()
     assert operation.found["backup_id"] == "backup-new00000002"
 
 
@@ -244,65 +250,65 @@ def old_backup(outside: World) -> None:
 def test_scaling_to_zero_needs_the_customer_ca_and_a_recent_backup(
     bend: Callable[[World], None], key: SafetyCheck, tmp_path: Path
 ) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     bend(outside)
-    plan = facade.hsm.plan_scale(world.three_hsms(), dict.fromkeys(ZONES, 0), TOLD)
+    plan = connection.use(Hsms).plan_scale(world.three_hsms(), dict.fromkeys(ZONES, 0), TOLD)
     assert {each.key for each in plan.unmet} == {key}
-    kept = facade.hsm.plan_scale(world.three_hsms(), {ZONES[0]: 1, ZONES[1]: 0, ZONES[2]: 0}, TOLD)
+    kept = connection.use(Hsms).plan_scale(world.three_hsms(), {ZONES[0]: 1, ZONES[1]: 0, ZONES[2]: 0}, TOLD)
     assert kept.unmet == ()
 
 
 def test_no_hsm_is_added_while_another_is_unhealthy(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     outside.estate.sick.add(HSMS[0])
-    plan = facade.hsm.plan_add(world.three_hsms(), ZONES[:1], {})
+    plan = connection.use(Hsms).plan_add(world.three_hsms(), ZONES[:1], {})
     assert [each.key for each in plan.unmet] == [SafetyCheck.HEALTHY]
-    assert facade.hsm.plan_add(world.three_hsms(), ZONES[:1], {SafetyCheck.HEALTHY: "told to"}).unmet == ()
+    assert connection.use(Hsms).plan_add(world.three_hsms(), ZONES[:1], {SafetyCheck.HEALTHY: "told to"}).unmet == ()
     degraded = world.three_hsms()
     degraded = replace(degraded, hsms=(replace(degraded.hsms[0], state=HsmState.DEGRADED), *degraded.hsms[1:]))
     outside.estate.sick.clear()
-    assert [each.key for each in facade.hsm.plan_add(degraded, ZONES[:1], {}).unmet] == [SafetyCheck.HEALTHY]
+    assert [each.key for each in connection.use(Hsms).plan_add(degraded, ZONES[:1], {}).unmet] == [SafetyCheck.HEALTHY]
 
 
 def test_an_unhealthy_hsm_is_replaced_after_the_new_one_is_active(tmp_path: Path) -> None:
     cluster = world.three_hsms()
     sick = replace(cluster.hsms[0], state=HsmState.DEGRADED)
-    outside, facade = opened(replace(cluster, hsms=(sick, *cluster.hsms[1:])), tmp_path)
+    outside, connection = opened(replace(cluster, hsms=(sick, *cluster.hsms[1:])), tmp_path)
     outside.estate.keys[HSMS[0]] = ()
-    told = {SafetyCheck.COUNTS: "it is dead", SafetyCheck.RICHEST: "it is dead"}
-    plan = facade.hsm.plan_replace(facade.cluster.only(None), HSMS[0], told, keep_ip=False)
+    told = {SafetyCheck.COUNTS: "it is dead", SafetyCheck.MOST_KEYS: "it is dead"}
+    plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[0], told, keep_ip=False)
     assert plan.unmet == ()
-    assert run(facade, plan) == [
-        Action.CREATE_HSM,
-        Action.WAIT_HSM,
-        Action.WAIT_COUNTS,
-        Action.DELETE_HSM,
-        Action.WAIT_GONE,
+    assert run(connection, plan) == [
+        ClusterAction.CREATE_HSM,
+        ClusterAction.WAIT_HSM,
+        ClusterAction.WAIT_COUNTS,
+        ClusterAction.DELETE_HSM,
+        ClusterAction.WAIT_GONE,
     ]
     assert [hsm.hsm_id for hsm in outside.plane.held[CLUSTER].hsms] == [*HSMS[1:], "hsm-new00000003"]
 
 
 def test_an_hsm_that_aws_cannot_create_ends_the_operation_at_once_and_can_be_removed(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     outside.plane.full_zones = {ZONES[0]}
     began = outside.clock.monotonic()
     with pytest.raises(Conflict, match="HSM creation failed") as failed:
-        run(facade, facade.hsm.plan_add(facade.cluster.only(None), ZONES[:1], {}))
+        run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[:1], {}))
     assert outside.clock.monotonic() - began < 60
     broken = outside.plane.held[CLUSTER].hsms[-1].hsm_id
     assert failed.value.hint == (
         f"hsmctl hsm remove {broken} --cluster {CLUSTER}, then hsmctl hsm add {CLUSTER} --zone {ZONES[1]}"
     )
     with pytest.raises(Conflict, match="HSM creation failed"):
-        list(facade.cluster.waiting(CLUSTER, lambda _: False, 3600))
+        list(connection.use(ClusterSteps).waiting(CLUSTER, lambda _: False, 3600))
     outside.estate.keys[broken] = ()
-    assert run(facade, facade.hsm.plan_add(facade.cluster.only(None), ZONES[1:2], {})) == [
-        Action.CREATE_HSM,
-        Action.WAIT_HSM,
+    assert run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[1:2], {})) == [
+        ClusterAction.CREATE_HSM,
+        ClusterAction.WAIT_HSM,
     ]
-    plan = facade.hsm.plan_remove(facade.cluster.only(None), [broken], {})
+    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [broken], {})
     assert plan.unmet == ()
-    run(facade, plan)
+    run(connection, plan)
     assert broken not in {hsm.hsm_id for hsm in outside.plane.held[CLUSTER].hsms}
 
 
@@ -310,7 +316,7 @@ def test_an_hsm_that_aws_cannot_create_ends_the_operation_at_once_and_can_be_rem
 def test_a_create_hsm_without_an_answer_is_repeated_only_when_it_cannot_arrive_any_more(
     arrives: int | None, tmp_path: Path
 ) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     create, sleep = outside.plane.create_hsm, outside.clock.sleep
     pending, calls = list[str](), list[float]()
 
@@ -328,15 +334,15 @@ def test_a_create_hsm_without_an_answer_is_repeated_only_when_it_cannot_arrive_a
 
     outside.plane.create_hsm, outside.clock.sleep = lost, slept
     with pytest.raises(Unreachable):
-        run(facade, facade.hsm.plan_add(facade.cluster.only(None), ZONES[:1], {}))
-    (operation,) = facade.operations.all()
-    list(facade.operations.resume(operation.operation_id, facade.playbook("cluster"), confirmed=True))
+        run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[:1], {}))
+    (operation,) = connection.operations.all()
+    list(connection.operations.resume(operation.operation_id, playbook_of(connection, "cluster"), confirmed=True))
     assert len(outside.plane.held[CLUSTER].hsms) == 4
-    assert calls == ([0.0] if arrives is not None else [0.0, facade.late_seconds])
+    assert calls == ([0.0] if arrives is not None else [0.0, connection.grace_time])
 
 
 def test_a_cluster_that_is_being_updated_is_waited_for_before_the_next_change(tmp_path: Path) -> None:
-    outside, facade = opened(world.three_hsms(), tmp_path)
+    outside, connection = opened(world.three_hsms(), tmp_path)
     create, clusters, looks = outside.plane.create_hsm, outside.plane.clusters, list[int]()
 
     def creating(cluster_id: str, zone: str, address: str | None = None) -> Hsm:
@@ -348,27 +354,32 @@ def test_a_cluster_that_is_being_updated_is_waited_for_before_the_next_change(tm
         return tuple(replace(cluster, state=state) for cluster in clusters(ids))
 
     outside.plane.create_hsm, outside.plane.clusters = creating, updating
-    assert len(run(facade, facade.hsm.plan_add(world.three_hsms(), ZONES[:2], {}))) == 4
+    assert len(run(connection, connection.use(Hsms).plan_add(world.three_hsms(), ZONES[:2], {}))) == 4
 
 
 def test_scaling_replaces_an_hsm_that_aws_could_not_create(tmp_path: Path) -> None:
     cluster = world.three_hsms()
     failed = replace(cluster.hsms[2], state=HsmState.DEGRADED, message=CREATION_FAILED)
-    outside, facade = opened(replace(cluster, hsms=(*cluster.hsms[:2], failed)), tmp_path)
+    outside, connection = opened(replace(cluster, hsms=(*cluster.hsms[:2], failed)), tmp_path)
     outside.estate.keys[failed.hsm_id] = ()
-    plan = facade.hsm.plan_scale_to(facade.cluster.only(None), 3, {})
+    plan = connection.use(Hsms).plan_scale_to(connection.account.only(None), 3, {})
     assert plan.unmet == ()
-    run(facade, plan)
+    run(connection, plan)
     assert [hsm.state for hsm in outside.plane.held[CLUSTER].hsms] == [HsmState.ACTIVE] * 3
 
 
 def test_keep_ip_deletes_first_and_needs_three_other_hsms(tmp_path: Path) -> None:
-    _, facade = opened(world.three_hsms(), tmp_path)
+    _, connection = opened(world.three_hsms(), tmp_path)
     with pytest.raises(Conflict, match="2 ACTIVE HSMs would remain"):
-        facade.hsm.plan_replace(world.three_hsms(), HSMS[0], {}, keep_ip=True)
-    outside, facade = opened(four(), tmp_path)
-    plan = facade.hsm.plan_replace(four(), "hsm-ddddddddddd", {}, keep_ip=True)
-    assert run(facade, plan) == [Action.DELETE_HSM, Action.WAIT_GONE, Action.CREATE_HSM, Action.WAIT_HSM]
+        connection.use(Hsms).plan_replace(world.three_hsms(), HSMS[0], {}, keep_ip=True)
+    outside, connection = opened(four(), tmp_path)
+    plan = connection.use(Hsms).plan_replace(four(), "hsm-ddddddddddd", {}, keep_ip=True)
+    assert run(connection, plan) == [
+        ClusterAction.DELETE_HSM,
+        ClusterAction.WAIT_GONE,
+        ClusterAction.CREATE_HSM,
+        ClusterAction.WAIT_HSM,
+    ]
     assert outside.plane.held[CLUSTER].hsms[-1].address == "127.16.1.11"
 
 
@@ -401,19 +412,19 @@ def replacing(outside: World, hsm_id: str, *, same_address: bool) -> Iterator[No
 def test_an_hsm_that_cloudhsm_replaces_while_scaling_is_counted_once(
     victim: str, total: int, tmp_path: Path, *, same_address: bool
 ) -> None:
-    outside, facade = opened(four(), tmp_path)
-    plan = facade.hsm.plan_scale(four(), wanted_counts(four(), total, None), {})
+    outside, connection = opened(four(), tmp_path)
+    plan = connection.use(Hsms).plan_scale(four(), wanted_counts(four(), total, None), {})
     assert plan.unmet == ()
     with replacing(outside, victim, same_address=same_address):
-        run(facade, plan)
+        run(connection, plan)
     after = outside.plane.held[CLUSTER]
     assert {zone: len(hsms) for zone, hsms in after.hsms_by_zone().items()} == balanced_counts(four(), total)
 
 
 def test_scaling_to_the_current_size_is_refused(tmp_path: Path) -> None:
-    _, facade = opened(four(), tmp_path)
+    _, connection = opened(four(), tmp_path)
     with pytest.raises(Conflict, match="already has this size"):
-        facade.hsm.plan_scale(four(), wanted_counts(four(), 4, None), {})
+        connection.use(Hsms).plan_scale(four(), wanted_counts(four(), 4, None), {})
 
 
 @pytest.mark.parametrize("total", range(8))

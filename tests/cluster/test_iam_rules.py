@@ -7,12 +7,13 @@ import re
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from plan_world import opened
-from world import ZONES, World, three_hsms
+from support.cluster.plan_world import opened
+from support.command_run import hsmctl
+from support.world import ZONES, World, three_hsms
 
 import hsmctl as hsmctl_package
 from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.net.io.aws_operations import OPERATIONS
 
@@ -109,11 +110,11 @@ def test_a_role_that_may_do_more_than_expected_says_so(words: str, said: str, tm
 
 
 def test_the_scaler_policy_allows_all_calls_of_scaling_plans(tmp_path: Path) -> None:
-    _, facade = opened(three_hsms(), tmp_path)
+    _, connection = opened(three_hsms(), tmp_path)
     told = {SafetyCheck.SIZE: "x", SafetyCheck.ZONES: "x"}
     called = {
-        *facade.hsm.plan_add(three_hsms(), ZONES[:1], {}).permissions,
-        *facade.hsm.plan_scale(three_hsms(), dict.fromkeys(ZONES, 0), told).permissions,
+        *connection.use(Hsms).plan_add(three_hsms(), ZONES[:1], {}).permissions,
+        *connection.use(Hsms).plan_scale(three_hsms(), dict.fromkeys(ZONES, 0), told).permissions,
     }
     assert called <= allowed(PolicyRole.SCALER)
     assert "cloudhsm:DeleteCluster" not in allowed(PolicyRole.SCALER)

@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import world
-from command_run import hsmctl
-from world import World
+from support import world
+from support.command_run import hsmctl
+from support.world import World
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.errors import UNKNOWN_CREDENTIALS

@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import count, islice
 
 import pytest
-from simulated_changes import Changes
-from simulated_checks import Checks
-from simulation import failure, history, problem, shortest
+from support.cluster.simulated_changes import Changes
+from support.cluster.simulated_checks import Checks
+from support.cluster.simulation import failure, history, problem, shortest
 
 from hsmctl.connection import Connection
 
@@ -45,7 +45,7 @@ def test_a_laptop_that_sleeps_for_a_day_in_cluster_create_gets_one_cluster(momen
 
 
 def test_the_shortest_history_shows_why_a_late_answer_matters(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Connection, "late_seconds", 0.0)
+    monkeypatch.setattr(Connection, "grace_time", 0.0)
     events = [("time passes", 3), ("arrives late", 12), ("keys differ", 0), ("add", 0), ("resume", 0), ("scale", 3)]
     assert "bought more than once" in problem(Changes, events)
     assert shortest(Changes, events) == [("arrives late", 12), ("add", 0), ("resume", 0)]

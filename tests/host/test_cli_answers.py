@@ -13,9 +13,13 @@ from hypothesis import strategies as st
 
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.host.io.cli_answers import (
+    CliAnswer,
     KeyPages,
     anchors,
+    answer,
+    cleaned,
     enforcement,
+    envelopes,
     hsms,
     quorum_tokens,
     quorum_values,
@@ -23,7 +27,6 @@ from hsmctl.host.io.cli_answers import (
     token_path,
     users,
 )
-from hsmctl.host.io.cli_output import CliAnswer, answer, cleaned, envelopes
 from hsmctl.host.rules.user import HsmUser
 
 HSM_INFO = """{"error_code":0,"data":{"hsms":[{"vendor":"V","model":"M","serial-number":"S-0001",

@@ -11,20 +11,20 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-import sshd
-from sshd import Sshd, prepared, running
+from support.host import sshd
+from support.host.sshd import Sshd, prepared, running
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.host.cli_ports import SigningKey
+from hsmctl.host.approval import SigningKey
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.host.rules.user import Role
 from hsmctl.token.io.pin_breaker import FileBreaker
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 
 CLUSTER = "cluster-a2b3c4d5e6f"
 PASSWORD = "planted-admin-secret"  # must not appear in any output
@@ -69,7 +69,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 @pytest.fixture(params=["local", "app1"])
 def host(request: pytest.FixtureRequest, tmp_path: Path, server: Sshd) -> Host:
-    program = Path(__file__).parents[1] / "support" / "fake_cloudhsm_cli.py"
+    program = Path(__file__).parents[1] / "support" / "host" / "fake_cloudhsm_cli.py"
     start = tmp_path / "cloudhsm-cli"
     start.write_text(f"#!{sys.executable} -IS\n" + program.read_text())
     start.chmod(0o755)

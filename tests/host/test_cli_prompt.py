@@ -8,7 +8,7 @@ import time
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from scripted_terminal import PROMPT, ScriptedTerminal
+from support.host.scripted_terminal import PROMPT, ScriptedTerminal
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Unreachable

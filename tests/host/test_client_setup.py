@@ -11,12 +11,11 @@ import pytest
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.client_setup import HostClients
-from hsmctl.host.rules.client_check import ExpectedClient, check_client
-from hsmctl.host.rules.client_level import ClientLevel
-from hsmctl.host.rules.sdk_release import judge_release
+from hsmctl.host.rules.client_check import ExpectedClient, check_client, judge_release
 
 CLUSTER = "cluster-a2b3c4d5e6f"
 REFUSES = 'echo "sudo: a password is required" >&2; exit 1'
@@ -93,24 +92,24 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
         cluster_id=CLUSTER, hsm_type="hsm2m.medium", addresses=["10.0.0.9"], trusted={"/ca": None}
     )
     found = {(each.component, each.what): each for each in check_client(state, expected, datetime.now(UTC))}
-    assert found["cli", "version"].level is ClientLevel.BAD
+    assert found["cli", "version"].level is FindingLevel.BAD
     assert found["elsewhere", "addresses"].fix == f"no configure tool writes {other}: correct it by hand"
 
 
 @pytest.mark.parametrize(
     ("version", "hsm_type", "level", "says"),
     [
-        ("5.8.0-1", "hsm2m.medium", ClientLevel.BAD, "needs 5.9"),
-        ("5.8.0-1", "hsm1.medium", ClientLevel.WARN, "no longer supported"),
-        ("5.9.0", "hsm2m.medium", ClientLevel.WARN, "no longer supported"),
-        ("3.4.4", "hsm1.medium", ClientLevel.BAD, "Client SDK 3"),
-        ("5.17.1", "hsm2m.medium", ClientLevel.WARN, "fixed in 5.17.2"),
-        ("5.17.2", "hsm2m.medium", ClientLevel.OK, "5.17.2"),
-        ("5.18.1", "hsm2m.medium", ClientLevel.OK, "5.18.1"),
-        ("6.0", "hsm3.large", ClientLevel.OK, "6.0"),
-        ("latest", "hsm2m.medium", ClientLevel.WARN, "no known version"),
+        ("5.8.0-1", "hsm2m.medium", FindingLevel.BAD, "needs 5.9"),
+        ("5.8.0-1", "hsm1.medium", FindingLevel.WARN, "no longer supported"),
+        ("5.9.0", "hsm2m.medium", FindingLevel.WARN, "no longer supported"),
+        ("3.4.4", "hsm1.medium", FindingLevel.BAD, "Client SDK 3"),
+        ("5.17.1", "hsm2m.medium", FindingLevel.WARN, "fixed in 5.17.2"),
+        ("5.17.2", "hsm2m.medium", FindingLevel.OK, "5.17.2"),
+        ("5.18.1", "hsm2m.medium", FindingLevel.OK, "5.18.1"),
+        ("6.0", "hsm3.large", FindingLevel.OK, "6.0"),
+        ("latest", "hsm2m.medium", FindingLevel.WARN, "no known version"),
     ],
 )
-def test_old_releases_are_named(version: str, hsm_type: str, level: ClientLevel, says: str) -> None:
+def test_old_releases_are_named(version: str, hsm_type: str, level: FindingLevel, says: str) -> None:
     found, said = judge_release(version, hsm_type)
     assert (found, says in said) == (level, True)

@@ -15,14 +15,14 @@ import pytest
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.secret import Secret
-from hsmctl.host.cli_ports import SigningKey
+from hsmctl.host.approval import SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import CliDialog
 from hsmctl.host.io.cli_session import CliSession
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 
 PROMPT = "aws-cloudhsm > "
 KEY = SigningKey("PEM", lambda digest: digest)

@@ -7,17 +7,17 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
-from memory_clients import MemoryCluster, MemoryConsoles
-from world import CLUSTER, HSMS, FakeClock
+from support.host.memory_clients import MemoryCluster, MemoryConsoles
+from support.world import CLUSTER, HSMS, FakeClock
 
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
-from hsmctl.host.cli_hosts import ConsoleService
+from hsmctl.host.io.cli_console import ConsoleChooser
 from hsmctl.host.login_check import LockedUserCheck
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
-REPLICA = Replica(name="cluster", address="module:/lib.so", realm=CLUSTER)
+REPLICA = Replica(name="cluster", address="module:/lib.so", cluster_id=CLUSTER)
 LOGIN = Login("crypto_user", Secret("correct horse"))
 
 
@@ -30,9 +30,9 @@ class Door:
         self.asked = 0
         self.caution = LockedUserCheck(self.console, self.behind, FakeClock())
 
-    def console(self) -> ConsoleService:
+    def console(self) -> ConsoleChooser:
         self.asked += 1
-        return ConsoleService(consoles=MemoryConsoles(self.cluster))
+        return ConsoleChooser(consoles=MemoryConsoles(self.cluster))
 
     @contextmanager
     def behind(self, _: Replica, login: Login, __: float) -> Iterator[None]:
@@ -76,5 +76,5 @@ def test_where_nobody_can_look_the_breaker_is_left_to_it() -> None:
     door = Door()
     door.cluster.down["app1"] = Unreachable("app1", "no answer")
     door.log_in()
-    door.log_in(replace(REPLICA, realm=""))
+    door.log_in(replace(REPLICA, cluster_id=""))
     assert door.through == ["crypto_user"] * 2

@@ -14,14 +14,14 @@ from pathlib import Path
 
 import paramiko
 import pytest
-from hsm_port import PORT, babble, black_hole, listening, new_address
-from sshd import USER, Sshd, make_key, prepared, public, running
+from support.host.sshd import USER, Sshd, make_key, prepared, public, running
+from support.lab.hsm_port import PORT, babble, black_hole, listening, new_address
 
 from hsmctl.base.errors import Conflict, Denied, ExitCode, Unreachable, UsageError
+from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.io.client_hosts import HostConnections, LocalHost
 from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.host.io.ssh_transport import SshTransport
-from hsmctl.host.ports import ClientHost, CommandResult
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer
 
 PATIENCE = 10.0

@@ -9,12 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from sshd import make_key, public
+from support.host.sshd import make_key, public
 
 from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.host.io.known_hosts import HostKey, known_lines
 from hsmctl.host.io.ssh_config import SshSettings
-from hsmctl.host.io.ssh_host_key import check_host_key
+from hsmctl.host.io.ssh_host_key import HostKey, check_host_key, known_lines
 
 HOST = SshSettings(
     alias="app1",

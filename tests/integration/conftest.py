@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from service_world import ServiceWorld
+from support.integration.service_world import ServiceWorld
 
 
 @pytest.fixture(scope="module")

@@ -6,10 +6,10 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
-from service_world import AWS_MODULE, BARE
-from softhsm_token import PASSWORD, USER
-from stage import staged
-from world import HSMS
+from support.integration.service_world import AWS_MODULE, BARE
+from support.screens.stage import staged
+from support.token.softhsm_token import PASSWORD, USER
+from support.world import HSMS
 
 from hsmctl.integration.rules.host import HostFile, ServiceProcess
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from service_world import MemoryFiles, MemoryServiceHost
+from support.integration.service_world import MemoryFiles, MemoryServiceHost
 
 from hsmctl.base.errors import Conflict
 from hsmctl.integration.rules.host import LAYOUTS, HostFile

@@ -7,8 +7,8 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from service_world import SOFTWARE
-from world import NOW
+from support.integration.service_world import SOFTWARE
+from support.world import NOW
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Conflict

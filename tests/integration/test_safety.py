@@ -7,7 +7,7 @@ import subprocess
 from dataclasses import replace
 
 import pytest
-from service_world import BARE
+from support.integration.service_world import BARE
 
 from hsmctl.integration.rules.host import HostFile
 from hsmctl.integration.rules.plain_text import assigned, assignment, openssl_value

@@ -13,7 +13,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
 from hsmctl.host.io.client_hosts import LocalHost
 from hsmctl.integration.io.shell import HostShell
-from hsmctl.integration.io.shell_host import ShellHost
+from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.file_parts import EditedFile, OwnFile
 from hsmctl.integration.rules.files import parts_of
 from hsmctl.integration.rules.host import HostFile
@@ -21,7 +21,7 @@ from hsmctl.integration.rules.host_commands import HostCommand
 from hsmctl.integration.rules.integration import HsmLibrary, Integration, Product
 from hsmctl.lab.client.reference_pem import reference_pem
 
-HOST = ShellHost(HostShell(LocalHost()), "/nowhere")
+HOST = ServiceHost(HostShell(LocalHost()), "/nowhere")
 ME = getpass.getuser()
 ODD = "a\"b'c$d`e\\f #%;"
 WEB = Integration(name="web", host="local", product=Product.NGINX, library=HsmLibrary.CLOUDHSM_ENGINE)

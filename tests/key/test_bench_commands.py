@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from command_run import Ran, hsmctl
-from key_token import TokenWorld
-from world import World
+from support.command_run import Ran, hsmctl
+from support.key.key_token import TokenWorld
+from support.world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import hsmctl
-from key_token import TokenWorld
-from world import HSMS, World
+from support.command_run import hsmctl
+from support.key.key_token import TokenWorld
+from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey

@@ -6,13 +6,13 @@ import hashlib
 import sys
 from pathlib import Path
 
-import cloudhsm_library
 import pytest
 from asn1crypto.core import load
 from cryptography.hazmat.primitives.serialization import (
     load_pem_public_key,
 )
-from key_token import tool, working_in
+from support.key import cloudhsm_library
+from support.key.key_token import tool, working_in
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.key.io.public_keys import ml_dsa_public_key

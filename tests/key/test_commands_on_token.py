@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from key_token import TokenWorld, tool
+from support.key.key_token import TokenWorld, tool
 
 from hsmctl.base.errors import ExitCode
 

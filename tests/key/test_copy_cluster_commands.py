@@ -6,12 +6,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from key_token import TokenWorld
-from world import three_hsms
+from support.key.key_token import TokenWorld
+from support.world import three_hsms
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.connection import Connection
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 CLUSTER = three_hsms().cluster_id
 COPY = ("key", "copy", "data", "--from", "alpha", "--to", "beta", "--confirm", CLUSTER[-6:])
@@ -26,11 +28,11 @@ class ClusterWorld(TokenWorld):
         tokens = (alpha, *(replace(entry, cluster=CLUSTER) for entry in others))
         self.context = replace(self.context, tokens=tokens)
 
-    def hsmctl(self, context: Context | None = None, **typed: object) -> Hsmctl:
-        facade = super().hsmctl(context, folder=self.folder)
-        vars(facade).update(aws=self.aws, clock=self.clock)
-        vars(facade).update(timeline=replace(facade.timeline, trail=self.trail, audit=self.audit))
-        return facade
+    def hsmctl(self, context: Context | None = None, **typed: object) -> Connection:
+        connection = super().hsmctl(context, folder=self.folder)
+        connection.aws, connection.clock = self.aws, self.clock
+        connection.outside |= {AwsCloudTrail: self.trail, AwsAuditLog: self.audit}
+        return connection
 
 
 @pytest.fixture

@@ -3,26 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
-from token_fake import FakeObjects
-from world import FakeClock, FakeToken, FakeTokens, MemoryJournal, aes
+from support.token.token_fake import FakeObjects
+from support.world import FakeToken, FakeTokens, aes, connected
 
 from hsmctl.base.errors import Conflict, DeviceError
-from hsmctl.base.secret import Secret
-from hsmctl.change.rules.operation import Found
-from hsmctl.change.rules.plan import Action
-from hsmctl.key.copy_plans import KeyCopy
-from hsmctl.key.planned_tokens import PlannedTokens
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.key.copy import KeyCopy
+from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.copy_rules import CopyEnd, copy_step
-from hsmctl.key.transport_keys import KeyTransport
-from hsmctl.token.io.ecdsa import CryptographyVerifier
-from hsmctl.token.ports import Login, Template
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, Proof, ProofKind
+from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import TokenOpener
 
 HERE, THERE = (Replica(name=name, address=f"module:/lib/{name}.so") for name in ("here", "there"))
 WHOLE = aes("data", extractable=True)
@@ -46,19 +42,11 @@ class FixedTokens(FakeTokens):
             yield token
 
 
-def looked_for(tokens: FakeTokens) -> Found | None:
+def looked_for(tokens: FakeTokens) -> StepResults | None:
     """The result of resuming the key's copy."""
     tokens.replicate = False
-    clock = FakeClock()
-    door = TokenOpener(clock=clock, tokens=tokens, login=lambda _: Login("user", Secret("pin")))
-    copy = KeyCopy(
-        clock=clock,
-        door=door,
-        transport=KeyTransport(journal=MemoryJournal(), claim=lambda _: nullcontext(enter_result=True), user=str),
-        verifier=CryptographyVerifier,
-        planned=PlannedTokens(door=door, place=lambda name, _: {"here": HERE, "there": THERE}[name]),
-    )
-    look = copy.runners[Action.COPY_KEY].look
+    copy = connected(tokens=tokens, replica=lambda name, _: {"here": HERE, "there": THERE}[name]).use(KeyCopy)
+    look = copy.runners[KeyAction.COPY_KEY].look
     assert look is not None
     return look(copy_step(WHOLE, CopyEnd(replica=HERE), CopyEnd(replica=THERE), {}), {})
 

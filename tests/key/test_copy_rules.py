@@ -65,7 +65,7 @@ def test_a_forbidden_direction_has_a_reason(
     unmet = [each for each in check_direction(source, target, here, there) if not each.met]
     assert len(unmet) == len(refused)
     assert all(any(each.what.startswith(words) for words in refused) for each in unmet)
-    assert all(each.way_out and each.why for each in unmet)
+    assert all(each.fix and each.why for each in unmet)
 
 
 def test_a_key_that_only_a_trusted_key_may_wrap_is_not_copied() -> None:

@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import HSMS, World, aes
+from support.command_run import hsmctl
+from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import ExitCode
 

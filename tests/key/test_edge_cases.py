@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
     PublicFormat,
 )
-from key_token import working_in
+from support.key.key_token import working_in
 
 from hsmctl.base.errors import ExitCode
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from command_run import hsmctl
-from world import ACCOUNT, HSMS, World, lab_context
+from support.command_run import hsmctl
+from support.world import ACCOUNT, HSMS, World, lab_context
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context

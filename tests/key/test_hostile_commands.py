@@ -7,8 +7,8 @@ import shlex
 from dataclasses import replace
 
 import pytest
-from command_run import Ran, hsmctl
-from world import HSMS, World
+from support.command_run import Ran, hsmctl
+from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode, PinRefused, Unreachable
 from hsmctl.cli.table import display_width

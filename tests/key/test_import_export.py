@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
-from token_fake import FakeObjects, FakeUses
-from world import FakeClock, MemoryJournal, aes
+from support.token.token_fake import FakeObjects, FakeUses
+from support.world import aes, connected
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.base.secret import Secret
 from hsmctl.key.import_export import KeyMove
-from hsmctl.key.io.certificates import CryptographyCertificates
-from hsmctl.key.io.key_files import CryptographyFormats
-from hsmctl.key.key_pairs import KeyPairs
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.key.transport_keys import KeyTransport
-from hsmctl.token.ports import Login, Template, Token, Tokens
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, KeyKind
+from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import TokenOpener
 
 HERE = (Replica(name="vault", address="module:/lib/p11.so"),)
 WANTED = ImportOptions(label=b"new", key_id=b"\x01")
@@ -62,18 +60,12 @@ class OneToken:
 
 
 def move(ckr: str = "") -> KeyMove:
-    journal = MemoryJournal()
-    tokens: Tokens = OneToken(ckr)
-    door = TokenOpener(clock=FakeClock(), tokens=tokens, login=lambda _: Login("user", Secret("pin")))
-    transport = KeyTransport(journal=journal, claim=lambda _: nullcontext(enter_result=True), user=str)
-    formats = CryptographyFormats()
-    pairs = KeyPairs(formats=formats, maker=CryptographyCertificates(door.clock))
-    return KeyMove(door=door, pairs=pairs, journal=journal, formats=formats, transport=transport, guard=lambda: None)
+    return connected(tokens=OneToken(ckr)).use(KeyMove)
 
 
 @pytest.mark.parametrize("kind", ["x25519", "ed25519"])
 def test_an_unsupported_key_type_is_named_in_the_error(kind: str) -> None:
-    imported = CryptographyFormats().parse(bytes(32), kind, lambda: Secret(""))
+    imported = KeyFormats().parse(bytes(32), kind, lambda: Secret(""))
     with pytest.raises(DeviceError, match=f"vault does not accept {kind} keys: it has no EC_") as refused:
         move().import_object(HERE, imported, WANTED, seconds=1)
     assert refused.value.ckr == "CKR_ATTRIBUTE_VALUE_INVALID"

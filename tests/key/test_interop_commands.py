@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from key_token import HeldTokens, TokenWorld, tool
-from softhsm_token import MODULE, PASSWORD, USER
+from support.key.key_token import HeldTokens, TokenWorld, tool
+from support.token.softhsm_token import MODULE, PASSWORD, USER
 
 OPENSC = ("pkcs11-tool", "--module", MODULE, "--token-label", "shared", "--login", "--pin", "env:TOKEN_PIN")
 GNUTLS = ("p11tool", "--provider", MODULE, "--login", "--batch")

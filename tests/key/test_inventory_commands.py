@@ -5,11 +5,11 @@ from __future__ import annotations
 import csv
 from pathlib import Path
 
-from command_run import hsmctl
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
-from hostile_labels import hostile
-from world import World
+from support.command_run import hsmctl
+from support.hostile_labels import hostile
+from support.world import World
 
 from hsmctl.base.errors import ExitCode
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from key_token import tool, working_in
+from support.key.key_token import tool, working_in
 
 from hsmctl.base.errors import ExitCode
 

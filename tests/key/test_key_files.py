@@ -7,7 +7,6 @@ import json
 from datetime import UTC, datetime
 
 import pytest
-from certificates import root
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
@@ -19,10 +18,11 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
     pkcs12,
 )
+from support.initialization.certificates import root
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.key.io.key_files import CryptographyFormats
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.token.rules.key import ObjectClass
 
 EC = ec.generate_private_key(ec.SECP256R1())
@@ -34,7 +34,7 @@ KEK = bytes(range(32))
 
 
 def parsed(data: bytes, kind: str = "auto"):
-    return CryptographyFormats().parse(data, kind, lambda: Secret("a passphrase"))
+    return KeyFormats().parse(data, kind, lambda: Secret("a passphrase"))
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_a_keystore_gives_the_part_that_is_asked_for():
 def test_a_key_of_a_jwk_set_keeps_its_type_and_purpose():
     secret = {"kty": "oct", "k": base64.urlsafe_b64encode(KEK).decode()}
     data = json.dumps({"keys": [{**secret, "kid": name, "alg": name} for name in ("A256KW", "A128CBC-HS256")]}).encode()
-    found = [CryptographyFormats().parse(data, "auto", Secret, kid=name) for name in ("A256KW", "A128CBC-HS256")]
+    found = [KeyFormats().parse(data, "auto", Secret, kid=name) for name in ("A256KW", "A128CBC-HS256")]
     assert [(each.says, each.purpose) for each in found] == [("AES-256", "kek"), ("GENERIC-256", None)]
 
 
@@ -155,7 +155,7 @@ def test_a_key_of_a_jwk_set_keeps_its_type_and_purpose():
 def test_a_secret_with_two_readings_needs_its_encoding(data, kind, encoding, key):
     with pytest.raises(UsageError, match="which encoding"):
         parsed(data, kind)
-    assert CryptographyFormats().parse(data, kind, Secret, encoding=encoding).template["value"] == key
+    assert KeyFormats().parse(data, kind, Secret, encoding=encoding).template["value"] == key
 
 
 def test_a_pem_file_is_no_secret_key():

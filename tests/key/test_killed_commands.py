@@ -8,7 +8,7 @@ from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 
 import pytest
-from killed_copies import Copies, main, spawned
+from support.key.killed_copies import Copies, main, spawned
 
 
 def near(words: Sequence[str], calls: int, environ: Mapping[str, str]) -> tuple[int, str, str]:

@@ -6,9 +6,9 @@ import json
 from dataclasses import replace
 from datetime import timedelta
 
-from command_run import hsmctl
-from hostile_labels import hostile
-from world import CLUSTER, HSMS, World
+from support.command_run import hsmctl
+from support.hostile_labels import hostile
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey

@@ -7,13 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import CLUSTER, HSMS, FakeClock, World, lab_context
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, FakeClock, World, lab_context
 
 from hsmctl.base.errors import ExitCode, PinRefused
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.token.io.pin_breaker import FileBreaker
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
 
@@ -26,7 +26,7 @@ def refuse(folder: Path, user: str, replica: Replica) -> None:
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
     """The state of a machine on which two PINs were refused."""
-    refuse(tmp_path, "ops_cu", Replica(name=HSMS[0], realm=CLUSTER))
+    refuse(tmp_path, "ops_cu", Replica(name=HSMS[0], cluster_id=CLUSTER))
     refuse(tmp_path, "app_cu", Replica(name="onprem-1"))
     return tmp_path
 

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from key_token import tool, working_in
+from support.key.key_token import tool, working_in
 
 from hsmctl.base.errors import Conflict, ExitCode
 from hsmctl.key.commands.key_table import key_rows

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from key_token import working_in
+from support.key.key_token import working_in
 
 from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
 

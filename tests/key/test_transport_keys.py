@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
-from token_fake import FakeObjects
-from world import MemoryJournal, aes
+from support.token.token_fake import FakeObjects
+from support.world import MemoryJournal, aes, connected
 
 from hsmctl.base.errors import Conflict
-from hsmctl.key.io.claims import claim
+from hsmctl.base.secret import Secret
 from hsmctl.key.transport_keys import KeyTransport, by_token_name, parse_wrapped_file, wrapped_file
-from hsmctl.token.ports import Token
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -80,7 +80,7 @@ class Vault(FakeObjects):
 
 
 def command(journal: MemoryJournal, locks: Path, user: str = "app") -> KeyTransport:
-    return KeyTransport(journal=journal, claim=partial(claim, locks), user=lambda _: user)
+    return connected(folder=locks, journal=journal).as_user(Login(user, Secret("pin"))).use(KeyTransport)
 
 
 def left_on(vault: Vault, transport: KeyTransport, replica: Replica = ALPHA) -> None:
@@ -101,7 +101,7 @@ def test_leftover_keys_are_searched_only_on_their_own_token(tmp_path: Path) -> N
 
 def test_leftover_keys_are_not_forgotten_by_a_namesake_or_another_user(tmp_path: Path) -> None:
     journal, mine, other = MemoryJournal(), Vault("0000"), Vault("0000")
-    member = replace(ALPHA, realm="cluster-a")
+    member = replace(ALPHA, cluster_id="cluster-a")
     for replica, stranger, user in ((ALPHA, replace(ALPHA, address="module:/b.so"), "app"), (member, member, "ops")):
         left_on(mine, command(journal, tmp_path), replica)
         assert command(journal, tmp_path, user).delete_leftovers(stranger, other.token) == 0
@@ -123,7 +123,7 @@ def test_the_keys_of_a_running_command_are_kept(tmp_path: Path) -> None:
         for _ in range(2):
             assert command(journal, tmp_path).delete_leftovers(ALPHA, vault.token) == 0
         assert vault.keys == [made]
-    assert (vault.keys, [*tmp_path.iterdir()]) == ([], [])
+    assert (vault.keys, [*(tmp_path / "locks").iterdir()]) == ([], [])
 
 
 def test_a_vanished_transport_key_is_a_conflict(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from hsmctl.aws.cluster import BackupState
 from hsmctl.key.rules.key_age import KeyOrigin
-from hsmctl.key.rules.way_back import backup_warnings
+from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 TAKEN = datetime(2027, 1, 1, tzinfo=UTC)

@@ -1,5 +1,5 @@
 import pytest
-from kms_world import KmsWorld
+from support.kms.kms_world import KmsWorld
 
 
 @pytest.fixture

@@ -6,8 +6,8 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
-from key_token import HeldTokens
-from kms_world import KmsWorld
+from support.key.key_token import HeldTokens
+from support.kms.kms_world import KmsWorld
 
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.mechanism import Mechanism

@@ -3,8 +3,8 @@
 from datetime import timedelta
 
 import pytest
-from sample_cluster import aes
-from world import CLUSTER, HSMS, NOW
+from support.sample_cluster import aes
+from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.status.rules.timeline import CloudTrailEvent

@@ -3,13 +3,13 @@
 import json
 from dataclasses import replace
 
-import certificates
 import pytest
-from kms_world import KNOWN_PASSWORD
-from world import CLUSTER, HSMS, NOW
+from support.initialization import certificates
+from support.kms.kms_world import KNOWN_PASSWORD
+from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.aws.cluster import Certificates
-from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
+from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.base.errors import Unreachable
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 

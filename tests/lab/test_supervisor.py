@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
-from live_lab import LiveLab, until
+from support.lab.live_lab import LiveLab, until
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import Secret
@@ -20,8 +20,8 @@ from hsmctl.base.settings_loader import load
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.hsm import softhsm
 from hsmctl.lab_client.io.lab_program import LabProgram
-from hsmctl.lab_client.ports import LabOptions
-from hsmctl.token.ports import Login
+from hsmctl.lab_client.values import LabOptions
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind
 
 OPTIONS = LabOptions(hsms=3, zones=2, seed_keys=0)

@@ -14,11 +14,11 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from lab_kills import VICTIMS, Command, Makers, kill
-from live_lab import LiveLab, until
+from support.lab.lab_kills import VICTIMS, Command, Makers, kill
+from support.lab.live_lab import LiveLab, until
 
 from hsmctl.lab.hsm.seed_keys import seed_specs
-from hsmctl.lab_client.ports import LabOptions
+from hsmctl.lab_client.values import LabOptions
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
 
 ROUNDS = int(os.environ.get("HSMCTL_SURVIVAL_ROUNDS", "2"))

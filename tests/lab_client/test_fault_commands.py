@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import HSMS, World
+from support.command_run import hsmctl
+from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.lab_client.ports import LabFault
+from hsmctl.lab_client.values import LabFault
 
 
 def test_a_fault_is_injected_listed_and_cleared() -> None:

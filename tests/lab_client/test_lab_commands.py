@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import CLUSTER, ENDPOINT, HSMS, World
+from support.command_run import hsmctl
+from support.world import CLUSTER, ENDPOINT, HSMS, World
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
-from hsmctl.lab_client.ports import LabFault, LabOptions
+from hsmctl.lab_client.values import LabFault, LabOptions
 
 
 def without_lab() -> World:

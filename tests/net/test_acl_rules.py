@@ -25,8 +25,7 @@ from hsmctl.net.rules.acl import (
     union,
 )
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode
 from hsmctl.net.rules.json_row import Row
 
 HERE = Address.parse("10.0.0.7")

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from connectivity import scenario
-from network_world import SnapshotNetwork, cluster_of, collector
-from world import FakeClock, FakeIdentity
+from support.net.connectivity import scenario
+from support.net.network_world import SnapshotNetwork, cluster_of, collector
+from support.world import FakeAws, FakeClock, FakePlane
 
-from hsmctl.net.collect import Collection, NetCollectService
+from hsmctl.aws.account import Account
+from hsmctl.base.settings import Context
+from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
 from hsmctl.net.io.answer_cache import FileNetworkCache
@@ -30,10 +31,10 @@ class Runs:
         self.document = scenario(NAME)
         self.reader = SnapshotNetwork(self.document["snapshot"], self.clock)
 
-    def service(self) -> NetCollectService:
+    def service(self) -> NetCollector:
         return collector(self.reader, FileNetworkCache(self.path, self.clock), self.clock)
 
-    def collect(self, service: NetCollectService | None = None, *, fresh: bool = False) -> Collection:
+    def collect(self, service: NetCollector | None = None, *, fresh: bool = False) -> Collection:
         ends = Endpoints(cluster=cluster_of(self.document), clients=load(self.document).clients)
         return (service or self.service()).collect(ends, fresh=fresh)
 
@@ -81,7 +82,8 @@ def test_answers_from_distant_times_are_marked_mixed(runs: Runs) -> None:
 
 def test_accounts_do_not_share_cached_answers(runs: Runs) -> None:
     runs.collect()
-    other = replace(runs.service(), identity=FakeIdentity("999988887777", None, None))
+    other = runs.service()
+    other.connection.account = Account(FakeAws(FakePlane(), account="999988887777"), Context())
     assert runs.collect(other).calls == CALLS
 
 

@@ -17,13 +17,13 @@ from botocore.compat import HTTPHeaders
 from botocore.model import ListShape, MapShape, Shape, StructureShape
 from botocore.stub import Stubber
 from botocore.validate import ParamValidator
-from connectivity import Document
-from network_world import REGION, collector
-from planted_network import Planted
-from world import FakeClock
+from support.net.connectivity import Document
+from support.net.network_world import REGION, collector
+from support.net.planted_network import Planted
+from support.world import FakeClock, with_clients
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.session import Aws, CloudHsmPlane
+from hsmctl.aws.session import Aws, ControlPlane
 from hsmctl.base.secret import Secret
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
@@ -53,7 +53,7 @@ SECRET_FIELDS = frozenset(
 """Fields that hold a secret, name one, or are free text that may contain one."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def aws() -> Aws:
     return Aws(
         region=REGION,
@@ -71,7 +71,7 @@ def clients(aws: Aws) -> Mapping[str, BaseClient]:
 
 @pytest.fixture
 def reader(clients: Mapping[str, BaseClient]) -> AwsNetwork:
-    return AwsNetwork(lambda service, _: clients[service], FakeClock())
+    return AwsNetwork(with_clients(lambda service, _: clients[service]))
 
 
 @pytest.fixture
@@ -246,9 +246,9 @@ def test_an_operation_unknown_to_botocore_is_unreadable() -> None:
         """A client of a botocore before 1.44."""
 
     old: Any = Old()
-    answer = AwsNetwork(lambda *_: old, FakeClock()).read(query(NetworkKind.VIRTUAL_INTERFACE_ROUTES))
+    answer = AwsNetwork(with_clients(lambda *_: old)).read(query(NetworkKind.VIRTUAL_INTERFACE_ROUTES))
     assert answer == NetworkAnswer(rows=(), fetched_at=FakeClock().now())
-    answer = AwsNetwork(lambda *_: old, FakeClock()).read(
+    answer = AwsNetwork(with_clients(lambda *_: old)).read(
         query(NetworkKind.VIRTUAL_INTERFACE_ROUTES, SelectBy.BY_ID, "dxvif-1")
     )
     assert isinstance(answer, NetworkFailure)
@@ -270,7 +270,7 @@ def test_an_answer_that_cannot_be_parsed_is_never_quoted(aws: Aws, caplog: pytes
     hooks: Any = client.meta.events
     hooks.register("before-send.ec2.DescribeVpnConnections", cut_short)
     caplog.set_level(logging.INFO)
-    answer = AwsNetwork(lambda *_: client, FakeClock()).read(query(NetworkKind.VPNS, SelectBy.BY_GATEWAY, "vgw-1"))
+    answer = AwsNetwork(with_clients(lambda *_: client)).read(query(NetworkKind.VPNS, SelectBy.BY_GATEWAY, "vgw-1"))
     assert isinstance(answer, NetworkFailure)
     assert not answer.denied
     assert secret not in repr(answer) + caplog.text
@@ -284,7 +284,7 @@ def cluster(aws: Aws, planted: Planted) -> Cluster:
     ours |= {"Hsms": planted.document["hsms"], "PreCoPassword": planted.secrets[-1]}
     with Stubber(client) as stubber:
         stubber.add_response("describe_clusters", {"Clusters": [ours]})
-        [known] = CloudHsmPlane(lambda: REGION, lambda: client, lambda: client).clusters()
+        [known] = ControlPlane(lambda: REGION, lambda: client, lambda: client).clusters()
     return known
 
 
@@ -294,7 +294,7 @@ def test_planted_secrets_never_appear(name: str, aws: Aws, tmp_path: Path, caplo
     planted = Planted(name)
     found_clients = {service: planted.serve(aws.client(service, REGION)) for service in ("ec2", "directconnect")}
     clock = FakeClock()
-    reader = AwsNetwork(lambda service, _: found_clients[service], clock)
+    reader = AwsNetwork(with_clients(lambda service, _: found_clients[service], clock=clock))
     cache = FileNetworkCache(tmp_path / "network.json", clock)
     known = cluster(aws, planted)
     found = collector(reader, cache, clock).collect(Endpoints(cluster=known, clients=load(planted.document).clients))

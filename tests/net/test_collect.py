@@ -7,17 +7,16 @@ import threading
 from dataclasses import replace
 
 import pytest
-from collected_networks import ALWAYS, answers, collect, kinds
-from connectivity import NAMES, Document, codes, scenario
-from network_world import REGION, SnapshotNetwork, cluster_of, collected, collector
+from support.net.collected_networks import ALWAYS, answers, collect, kinds
+from support.net.connectivity import NAMES, Document, codes, scenario
+from support.net.network_world import REGION, SnapshotNetwork, cluster_of, collected, collector
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.net.collect import Collection
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 from hsmctl.net.rules.missing_data import ACTIONS
 
 TRANSIT = {kind for kind in NetworkKind if kind.startswith(("Transit", "Tgw"))}
@@ -127,7 +126,8 @@ def test_a_time_out_is_missing_data_but_not_denied() -> None:
 
     document = scenario("same-vpc")
     ends = Endpoints(cluster=cluster_of(document), clients=load(document).clients)
-    service = replace(collector(Hanging(document["snapshot"])), seconds=1.5)
+    service = collector(Hanging(document["snapshot"]))
+    service.connection.time_limit = 1.7
     found = service.collect(ends)
     release.set()
     assert [(hole.kind, hole.denied) for hole in found.holes] == [(NetworkKind.NETWORK_ACLS, False)]

@@ -7,18 +7,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import hsmctl
-from connectivity import scenario, snapshot_file
-from net_cli import net, world_of
-from network_world import SnapshotNetwork
-from schema_check import validate
-from world import World
+from support.command_run import hsmctl
+from support.net.connectivity import scenario, snapshot_file
+from support.net.net_cli import net, world_of
+from support.net.network_world import SnapshotNetwork
+from support.schema_check import validate
+from support.world import World
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.connection import Connection
+from hsmctl.net.io.answer_cache import network_cache
+from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkKind
 
 
@@ -114,7 +116,7 @@ def test_a_device_is_never_replaced_by_a_file(tmp_path: Path) -> None:
 def test_each_account_has_its_own_network_reader_and_cache(tmp_path: Path) -> None:
     for account, name in (("111122223333", "network-111122223333.json"), (None, "network-default.json")):
         settings = Settings(context=Context(account_id=account), state_folder=tmp_path, lab_home=tmp_path / "lab")
-        net_service = Hsmctl(settings, lambda _: Secret("")).net
-        net_service.cache.keep({})
+        connection = Connection(settings, lambda _: Secret(""))
+        connection.use(network_cache).keep({})
         assert (tmp_path / name).is_file()
-        assert net_service.reader.calls == 0
+        assert connection.use(AwsNetwork).calls == 0

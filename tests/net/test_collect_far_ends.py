@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from collected_networks import ALWAYS, answers, collect, kinds
-from connectivity import Document, codes, scenario
-from network_world import REGION, SnapshotNetwork, collected
-from world import FakeClock, NoCache
+from support.net.collected_networks import ALWAYS, answers, collect, kinds
+from support.net.connectivity import Document, codes, scenario
+from support.net.network_world import REGION, SnapshotNetwork, collected
+from support.world import FakeClock, NoCache
 
 from hsmctl.net.answers import CollectedAnswers
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 
 
 def test_a_transit_gateway_in_another_region_is_followed_across_its_peering() -> None:

@@ -6,9 +6,9 @@ import copy
 from typing import Any
 
 import pytest
-from connectivity import NAMES, Document, ask, row, scenario
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.net.connectivity import NAMES, Document, ask, row, scenario
 
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.net.explain import explain, load

@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 
 import pytest
-from connectivity import NAMES, ask, codes, deciding, estate, finding, scenario
+from support.net.connectivity import NAMES, ask, codes, deciding, estate, finding, scenario
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.finding import Direction, NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
 
 
 def test_there_are_48_scenarios() -> None:

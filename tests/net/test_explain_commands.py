@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import hsmctl
-from connectivity import NAMES, Document, scenario, snapshot_file
-from net_cli import written
-from schema_check import validate
-from world import World
+from support.command_run import hsmctl
+from support.net.connectivity import NAMES, Document, scenario, snapshot_file
+from support.net.net_cli import written
+from support.schema_check import validate
+from support.world import World
 
+from hsmctl.app.root import run
 from hsmctl.base.errors import ExitCode
-from hsmctl.cli.root import run
 
 EXITS = {"REACHABLE": 0, "BLOCKED": 1, "DEGRADED": 6, "UNKNOWN": 3}
 SECRET = "hunter2-psk"

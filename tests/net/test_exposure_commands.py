@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import hsmctl
-from connectivity import NAMES, Document, row, scenario, snapshot_file
-from net_cli import net, world_of, written
-from network_world import SnapshotNetwork
-from schema_check import validate
-from world import World
+from support.command_run import hsmctl
+from support.net.connectivity import NAMES, Document, row, scenario, snapshot_file
+from support.net.net_cli import net, world_of, written
+from support.net.network_world import SnapshotNetwork
+from support.schema_check import validate
+from support.world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings_entries import ClientEntry

@@ -9,19 +9,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import hsmctl
-from connectivity import NAMES, Document, ask, codes, deciding, row, scenario
-from net_cli import net, world_of
-from network_world import SnapshotNetwork, cluster_of, collected
-from stage import staged
-from world import FakePlane, World, lab_context
+from support.command_run import hsmctl
+from support.net.connectivity import NAMES, Document, ask, codes, deciding, row, scenario
+from support.net.net_cli import net, world_of
+from support.net.network_world import SnapshotNetwork, cluster_of, collected
+from support.screens.stage import staged
+from support.world import FakePlane, World, lab_context
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 
 VPC_SECTIONS = ("Vpcs", "Subnets", "RouteTables", "NetworkAcls", "NetworkInterfaces")
 ADDRESS = {"kind": "ip", "addr": "10.1.11.5"}

@@ -5,12 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import ClientKind, parse_client
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 
 
 def on_instance(document: Document, name: str, index: int) -> None:

@@ -6,11 +6,10 @@ import copy
 from typing import Any
 
 import pytest
-from connectivity import Document, ask, codes, deciding, finding, row, scenario
-from site_links import vpn
+from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.site_links import vpn
 
-from hsmctl.net.rules.finding import HopKind, NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, HopKind, NetVerdict
 
 
 def interface(document: Document) -> Document:

@@ -3,7 +3,7 @@
 from ipaddress import ip_address
 
 import pytest
-from connectivity import NAMES, estate, row, scenario
+from support.net.connectivity import NAMES, estate, row, scenario
 
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.explain import Question

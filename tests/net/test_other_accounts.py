@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from connectivity import Document, scenario
-from network_world import REGION, SnapshotNetwork, collected
-from world import ACCOUNT
+from support.net.connectivity import Document, scenario
+from support.net.network_world import REGION, SnapshotNetwork, collected
+from support.world import ACCOUNT
 
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.aws_query import NetworkKind

@@ -7,13 +7,16 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 
+from support.world import connected
+
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.host.ports import ClientHost, CommandResult
+from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbePair, ProbeResult, ProbeTarget
-from hsmctl.net.probe import ProbeService
+from hsmctl.net.io.probe import TlsProber
+from hsmctl.net.probe import NetProbes
 
 CLIENTS = tuple(f"app{number}" for number in range(1, 9))
 TARGETS = tuple(ProbeTarget(f"hsm-{number}", f"10.0.1.{number}", 2223) for number in range(1, 13))
@@ -85,7 +88,7 @@ def ask(
     hosts: FakeHosts, prober: FakeProber, seconds: float = 10.0, method: ProbeMethod = ProbeMethod.CHANNEL
 ) -> dict[ProbePair, Outcome[ProbeResult]]:
     clock = SystemClock()
-    service = ProbeService(clock=clock, hosts=hosts, prober=prober)
+    service = connected({TlsProber: prober}, clock=clock, hosts=hosts).use(NetProbes)
     answers = list(service.probe(CLIENTS, TARGETS, deadline=clock.monotonic() + seconds, method=method))
     assert len(answers) == len(CLIENTS) * len(TARGETS)
     return dict(answers)
@@ -153,8 +156,10 @@ def test_a_late_connection_is_closed_and_not_used() -> None:
 def test_stopping_early_closes_the_connections() -> None:
     hosts = FakeHosts()
     clock = SystemClock()
-    answers = ProbeService(clock=clock, hosts=hosts, prober=FakeProber()).probe(
-        CLIENTS, TARGETS, deadline=clock.monotonic() + 10
+    answers = (
+        connected({TlsProber: FakeProber()}, clock=clock, hosts=hosts)
+        .use(NetProbes)
+        .probe(CLIENTS, TARGETS, deadline=clock.monotonic() + 10)
     )
     next(answers)
     assert hasattr(answers, "close")
@@ -165,7 +170,7 @@ def test_stopping_early_closes_the_connections() -> None:
 def test_without_targets_no_connection_is_made() -> None:
     hosts = FakeHosts()
     clock = SystemClock()
-    service = ProbeService(clock=clock, hosts=hosts, prober=FakeProber())
+    service = connected({TlsProber: FakeProber()}, clock=clock, hosts=hosts).use(NetProbes)
     for method in ProbeMethod:
         assert list(service.probe(CLIENTS, (), deadline=clock.monotonic() + 10, method=method)) == []
         assert list(service.probe((), TARGETS, deadline=clock.monotonic() + 10, method=method)) == []

@@ -8,23 +8,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import Ran, hsmctl
-from connectivity import Document, scenario, snapshot_file
-from hsm_port import certified, listening, new_address, tls
-from net_cli import net, world_of, written
-from network_world import SnapshotNetwork
-from schema_check import validate
-from sshd import make_key, prepared, public, running
-from world import ACCOUNT, World
+from support.command_run import Ran, hsmctl
+from support.host.sshd import make_key, prepared, public, running
+from support.lab.hsm_port import certified, listening, new_address, tls
+from support.net.connectivity import Document, scenario, snapshot_file
+from support.net.net_cli import net, world_of, written
+from support.net.network_world import SnapshotNetwork
+from support.schema_check import validate
+from support.world import ACCOUNT, World
 
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.host.ports import ClientHost, CommandResult
+from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget
-from hsmctl.net.probe import ProbeService
 
 APP1 = ClientEntry(name="app1", host="app1", source="eni-c")
 APP2 = ClientEntry(name="app2", host="app2")
@@ -82,7 +81,7 @@ def prepared_world(name: str = "transit-zone") -> tuple[World, FakeHosts]:
     for hsm in (document["hsm"], *document["hsms"]):
         del hsm["EniIpV6"]
     world, hosts = world_of(document), FakeHosts()
-    world.probe = ProbeService(clock=SystemClock(), hosts=hosts, prober=hosts)
+    world.prober = hosts
     world.clock = SystemClock()  # type: ignore[assignment]
     return world, hosts
 

@@ -12,8 +12,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from certificates import root
-from hsm_port import (
+from support.host.sshd import prepared, running
+from support.initialization.certificates import root
+from support.lab.hsm_port import (
     PORT,
     Serve,
     babble,
@@ -26,15 +27,14 @@ from hsm_port import (
     silence,
     tls,
 )
-from sshd import prepared, running
-from tls_files import Authority
+from support.net.tls_files import Authority
 
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.io.client_hosts import HostConnections, LocalHost
 from hsmctl.host.io.ssh_config import SshAddress
-from hsmctl.host.ports import ClientHost, CommandResult
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget
 from hsmctl.net.io.outer_tls import certificate_in_handshake
 from hsmctl.net.io.probe import Patience, TlsProber

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 
 
 def hsm_rules(document: Document) -> list[Document]:

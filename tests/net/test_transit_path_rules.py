@@ -5,12 +5,11 @@ from __future__ import annotations
 import copy
 
 import pytest
-from connectivity import Document, ask, codes, deciding, finding, row, scenario
-from transit_rows import routes
+from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.transit_rows import routes
 
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.transit_gateway import choose_route, read_table
 

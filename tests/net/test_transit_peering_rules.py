@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import copy
 
-from connectivity import Document, ask, deciding, finding, row, scenario
-from transit_rows import routes
+from support.net.connectivity import Document, ask, deciding, finding, row, scenario
+from support.net.transit_rows import routes
 
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 
 
 def peered() -> Document:

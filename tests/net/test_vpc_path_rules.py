@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 
-from hsmctl.net.rules.finding import Direction, HopKind, NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetVerdict
 
 OPEN = [
     {"RuleNumber": 100, "Egress": egress, "RuleAction": "allow", "Protocol": "-1", "CidrBlock": "0.0.0.0/0"}

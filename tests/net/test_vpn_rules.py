@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from connectivity import ask, deciding, finding, scenario
-from site_links import vpn
+from support.net.connectivity import ask, deciding, finding, scenario
+from support.net.site_links import vpn
 
-from hsmctl.net.rules.finding import Direction, NetVerdict
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
 
 
 @pytest.mark.parametrize("state", ["pending", "deleting"])

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from emulated_aws import REGION, EmulatedAws
-from world import FakeClock
+from support.lab.emulated_aws import REGION, EmulatedAws
+from support.world import with_clients
 
 from hsmctl.base.errors import Conflict
 from hsmctl.posture.io.iam import AwsAccountAccess
@@ -42,7 +42,7 @@ def test_users_and_roles_have_the_rights_of_all_their_policies(aws: EmulatedAws)
     iam.create_role(RoleName="app", AssumeRolePolicyDocument=TRUST)
     iam.attach_role_policy(RoleName="app", PolicyArn=managed)
 
-    account = AwsAccountAccess(aws.client, FakeClock())
+    account = AwsAccountAccess(with_clients(lambda service, _: aws.client(service)))
     found = {each.name: each for each in account.principals()}
     assert access(found["user/alice"], "cloudhsm:DeleteHsm") is Access.YES
     assert access(found["user/alice"], "ec2:RunInstances") is Access.NO
@@ -73,7 +73,7 @@ def test_trails_alarms_and_audit_logs_are_read(aws: EmulatedAws) -> None:
     logs.create_log_group(logGroupName=GROUP)
     logs.create_log_stream(logGroupName=GROUP, logStreamName="hsm-aaaaaaaaaaa")
 
-    records = AwsAccountRecords(aws.client)
+    records = AwsAccountRecords(with_clients(lambda service, _: aws.client(service)))
     (found,) = records.trails()
     assert (found.is_logging, found.has_management_events, found.is_validated) == (True, True, True)
     assert (found.bucket, found.kept_days, found.unread) == ("files", None, "")
@@ -92,7 +92,7 @@ def test_a_bucket_that_deletes_early_is_seen(aws: EmulatedAws, tmp_path: Path) -
     s3 = aws.client("s3")
     rule = {"ID": "short", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30}}
     s3.put_bucket_lifecycle_configuration(Bucket="files", LifecycleConfiguration={"Rules": [rule]})
-    assert AwsAccountRecords(aws.client).trails()[0].kept_days == 30
+    assert AwsAccountRecords(with_clients(lambda service, _: aws.client(service))).trails()[0].kept_days == 30
 
 
 def test_only_conditions_that_stop_a_stolen_key_count(aws):
@@ -109,13 +109,14 @@ def test_only_conditions_that_stop_a_stolen_key_count(aws):
         iam.put_role_policy(RoleName=name, PolicyName="all", PolicyDocument=allowing("*"))
         iam.put_role_policy(RoleName=name, PolicyName="unless", PolicyDocument=document)
     found = {
-        each.name: access(each, "cloudhsm:DeleteHsm") for each in AwsAccountAccess(aws.client, FakeClock()).principals()
+        each.name: access(each, "cloudhsm:DeleteHsm")
+        for each in AwsAccountAccess(with_clients(lambda service, _: aws.client(service))).principals()
     }
     assert [found[f"role/{name}"] for name in denials] == [Access.CONDITIONAL, Access.YES, Access.YES]
 
 
 def test_an_event_rule_counts_once_it_has_a_target(aws):
-    events, records = aws.client("events"), AwsAccountRecords(aws.client)
+    events, records = aws.client("events"), AwsAccountRecords(with_clients(lambda service, _: aws.client(service)))
     events.put_rule(Name="hsm", EventPattern='{"source": ["aws.cloudhsm"]}')
     assert records.watches() == ()
     events.put_targets(Rule="hsm", Targets=[{"Id": "1", "Arn": "arn:aws:sns:eu-central-1:123456789012:pager"}])

@@ -7,12 +7,13 @@ import xml.etree.ElementTree as ET
 from dataclasses import replace
 
 import pytest
-from command_run import Ran, hsmctl
 from py_ocsf_models.events.findings.compliance_finding import ComplianceFinding
 from py_ocsf_models.objects.cloud import Cloud
-from world import CLUSTER, World, lab_context
+from support.command_run import Ran, hsmctl
+from support.world import CLUSTER, World, lab_context
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.posture.posture import PostureChecks
 from hsmctl.posture.rules.account import PolicyStatement
 
 QUICK = ("IA-01", "IA-02", "IA-04", "BK-02", "LG-01", "LG-05")
@@ -78,10 +79,10 @@ def test_a_whole_check_covers_clusters_and_account_and_asks_for_no_password() ->
     def ask(_: str) -> object:
         raise AssertionError("a password was asked for")
 
-    facade = World().hsmctl(replace(lab_context(), clusters=(CLUSTER,)), ask=ask)  # type: ignore[arg-type]
+    connection = World().hsmctl(replace(lab_context(), clusters=(CLUSTER,)), ask=ask)  # type: ignore[arg-type]
     from hsmctl.posture.posture import PostureOptions
 
-    report = facade.posture.check(PostureOptions())
+    report = connection.use(PostureChecks).check(PostureOptions())
     assert {each.scope for each in report.results} == {CLUSTER, report.account}
     (keys,) = [each for each in report.results if each.rule.rule_id == "KY-01"]
     assert "would have to be typed" in keys.observations[0].says

@@ -8,16 +8,16 @@ from datetime import date, timedelta
 from typing import Any
 
 import pytest
-from memory_account import FakeAccount
-from world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, seed_keys, three_hsms
+from support.posture.memory_account import FakeAccount
+from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, seed_keys, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.errors import Denied
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.findings import FindingLevel, Severity
 from hsmctl.base.waiver import Waiver
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.host.rules.client_level import ClientLevel
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.rules.lint import KeyRecords, LintOptions
 from hsmctl.key.rules.lint import judge as lint
@@ -33,12 +33,12 @@ from hsmctl.posture.rules.account import (
     SubnetSettings,
     Trail,
 )
-from hsmctl.posture.rules.estate import estate
-from hsmctl.posture.rules.estate_change import differences, not_compared
 from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, judge_account, judge_cluster
 from hsmctl.posture.rules.key_rules import KEY_RULES
-from hsmctl.posture.rules.observation import PostureOutcome, PostureSeverity
+from hsmctl.posture.rules.observation import PostureOutcome
+from hsmctl.posture.rules.snapshot import estate
+from hsmctl.posture.rules.snapshot_change import differences, not_compared
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
@@ -139,7 +139,7 @@ CLUSTER_WELL = ClusterFacts(
     subnets=Ok(FakeAccount().subnets()),
     flow_logs=Ok(frozenset(SUBNETS)),
     api_endpoints=Ok(frozenset({TAGGED.vpc_id})),
-    clients=client(ClientLevel.OK),
+    clients=client(FindingLevel.OK),
     audit_entries=logins(1, 2),
     keys=Ok(keys()),
 )
@@ -185,7 +185,7 @@ BAD: Mapping[str, Mapping[str, Any]] = {
     "AV-06": sick(StatusTopic.REACH),
     "AV-07": sick(StatusTopic.OPERATION),
     "AV-08": {"cluster": replace(TAGGED, hsms=TAGGED.hsms[:2])},
-    "AV-09": {"clients": client(ClientLevel.BAD)},
+    "AV-09": {"clients": client(FindingLevel.BAD)},
     "AV-10": {"cluster": replace(TAGGED, state=ClusterState.UNINITIALIZED, hsms=(), created=NOW - timedelta(days=2))},
     "AV-11": {"cluster": replace(TAGGED, tags={})},
     "BK-01": sick(StatusTopic.BACKUP),
@@ -317,12 +317,12 @@ def test_a_waiver_counts_until_its_date_and_for_what_it_names(about: str, days: 
 
 
 def test_a_certificate_that_expires_soon_is_less_severe_than_an_expired_one() -> None:
-    def severity(of: StatusSeverity) -> PostureSeverity:
+    def severity(of: StatusSeverity) -> Severity:
         each = StatusFinding(topic=StatusTopic.CERTIFICATE, severity=of, brief="x", says="x")
         return results({"status": status(each)})["CR-01"].severity
 
-    assert severity(StatusSeverity.CRITICAL) is PostureSeverity.HIGH
-    assert severity(StatusSeverity.WARNING) is PostureSeverity.MEDIUM
+    assert severity(StatusSeverity.CRITICAL) is Severity.HIGH
+    assert severity(StatusSeverity.WARNING) is Severity.MEDIUM
 
 
 def test_a_single_hsm_is_not_in_two_zones():

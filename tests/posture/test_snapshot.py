@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import Ran, hsmctl
-from world import CLUSTER, HSMS, World
+from support.command_run import Ran, hsmctl
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.posture.rules.account import PolicyStatement

@@ -105,6 +105,6 @@ def fitting(recorded: list[str], command: click.Command) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    from hsmctl.cli.root import root
+    from hsmctl.app.root import root
 
     sys.stdout.writelines(f"{line}\n" for line in lines(root))

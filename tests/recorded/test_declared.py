@@ -6,7 +6,7 @@ import sys
 import pytest
 from recorded import declared, play
 
-from hsmctl.cli.root import root
+from hsmctl.app.root import root
 
 DECLARED = {release: (play.DATA / release / "declared.txt").read_text().splitlines() for release in play.RELEASES}
 SHARED = DECLARED[play.RELEASES[0]][0]

@@ -13,11 +13,11 @@ import pytest
 from hsmctl.screens.state.command_list import ALL
 
 import hsmctl
+from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings_values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
-from hsmctl.cli.root import root
 from hsmctl.cli.verb import Shared
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode
 
 MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import hsmctl
 from hsmctl.screens.state.preferences import PreferencesFile
 from recorded import lab_bucket, play
 from recorded.play import Entry, Player
-from service_world import HostFile, MemoryServiceHost
-from world import World
+from support.command_run import hsmctl
+from support.integration.service_world import HostFile, MemoryServiceHost
+from support.world import World
 
 STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
 """Newest first, so that tests of only the newer ones share their copies."""
@@ -138,6 +138,6 @@ class HostWorld(World):
         self.host = MemoryServiceHost()
 
     def hsmctl(self, *arguments, **named):
-        facade = super().hsmctl(*arguments, **named)
-        vars(facade.ports).update(service_hosts=self.host)
-        return facade
+        connection = super().hsmctl(*arguments, **named)
+        connection.outside[ServiceHosts] = self.host
+        return connection

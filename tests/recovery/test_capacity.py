@@ -5,15 +5,15 @@ from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
-from command_run import hsmctl
-from drill_world import reported
-from world import CLUSTER, HSMS, NOW, World, lab_context
+from support.command_run import hsmctl
+from support.recovery.drill_world import reported
+from support.world import CLUSTER, HSMS, NOW, World, lab_context, with_clients
 
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.recovery.rules.capacity import LimitUse, measured
-from hsmctl.sync.rules.history import PastCheck
+from hsmctl.state.rules.past_check import PastCheck
 
 
 def limits(world, **more):
@@ -77,7 +77,7 @@ def test_months_of_a_metric_are_asked_for_by_the_day():
         periods.append(asked["MetricDataQueries"][0]["MetricStat"]["Period"])
         return {"MetricDataResults": []}
 
-    metrics = AwsMetrics(lambda: SimpleNamespace(get_metric_data=get_metric_data), World().clock)
+    metrics = AwsMetrics(with_clients(lambda *_: SimpleNamespace(get_metric_data=get_metric_data)))
     for span in (timedelta(minutes=15), timedelta(days=90)):
         metrics.samples(CLUSTER, HSMS, "HsmSessionCount", span)
     assert periods == [60, 86_400]

@@ -5,13 +5,14 @@ from dataclasses import replace
 from decimal import Decimal
 
 import pytest
-from drill_world import BACKUP, CONFIRM, TEMPORARY, Crash, DrillWorld, reported
-from schema_check import validate
-from world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
+from support.recovery.drill_world import BACKUP, CONFIRM, TEMPORARY, Crash, DrillWorld, reported
+from support.schema_check import validate
+from support.world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.creation_checks import Quota
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 
@@ -125,7 +126,7 @@ def test_a_configuration_that_add_cluster_could_lose_is_not_changed(world):
 
 
 def test_deleting_goes_on_after_errors_of_aws(world):
-    world.plane.refusals = (Unreachable("cloudhsm:DeleteHsm"), Conflict("cloudhsm:DeleteHsm refused"))
+    world.plane.refusals = (Unreachable("cloudhsm:DeleteHsm"), CloudHsmRefusal("cloudhsm:DeleteHsm refused"))
     assert (world.drill().code, world.left()) == (0, set())
 
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from world import CLUSTER, three_hsms
+from support.world import CLUSTER, three_hsms
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.settings_entries import ClientEntry

@@ -4,10 +4,11 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from drill_world import DrillWorld, reported
-from world import CLUSTER, HSMS, NOW, lab_context
+from support.recovery.drill_world import DrillWorld, reported
+from support.world import CLUSTER, HSMS, NOW, lab_context
 
 from hsmctl.base.errors import Denied
+from hsmctl.recovery.manifests import Manifests
 from hsmctl.recovery.rules.manifest import differences, key_entries
 
 POINT = "04" + "ab" * 64
@@ -51,7 +52,7 @@ def test_the_last_manifest_before_the_backup_is_chosen(tmp_path):
     first = world.sign("-o", "name").out.strip()
     world.clock.sleep(100)
     second = world.sign("-o", "name").out.strip()
-    nearest = world.hsmctl(folder=tmp_path).recovery.manifests.nearest
+    nearest = world.hsmctl(folder=tmp_path).use(Manifests).nearest
     assert [str(nearest(CLUSTER, NOW + timedelta(seconds=at))) for at in (-1, 99, 100)] == [first, first, second]
 
 

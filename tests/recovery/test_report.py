@@ -4,8 +4,8 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from drill_world import BACKUP, DrillWorld
-from world import CLUSTER, NOW, REGION, ZONES, FakeAws, FakePlane, hsm, three_hsms
+from support.recovery.drill_world import BACKUP, DrillWorld
+from support.world import CLUSTER, NOW, REGION, ZONES, FakeAws, FakePlane, hsm, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Unreachable

@@ -1,11 +1,11 @@
 """What the loss of a zone means for keys, clients and key stores; what was not read is unknown."""
 
 import pytest
-from command_run import hsmctl
-from drill_world import reported
-from world import CLUSTER, HSMS, ZONES, World, aes, three_hsms
+from support.command_run import hsmctl
+from support.recovery.drill_world import reported
+from support.world import CLUSTER, HSMS, ZONES, World, aes, three_hsms
 
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace, client_after

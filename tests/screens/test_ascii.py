@@ -8,13 +8,13 @@ from hsmctl.screens.widgets.glyph import AsciiFilter, rank, role
 from hsmctl.screens.widgets.theme import default_theme
 from rich.cells import cell_len
 from rich.segment import Segment
-from stage import opened
+from support.screens.stage import opened
+from support.world import World
 from textual.color import Color
-from world import World
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import CELLS, VERDICTS, Mark
-from hsmctl.sync.rules.compared_key import Cell
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.comparison import SyncVerdict
 
 

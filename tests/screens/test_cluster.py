@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from stage import opened
-from timeline_world import event
-from world import CLUSTER, HSMS, World, three_hsms
+from support.screens.stage import opened
+from support.status.timeline_world import event
+from support.world import CLUSTER, HSMS, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable

@@ -25,12 +25,12 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, completions
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
 from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.prompt import CommandLine
-from stage import Stage, opened
+from support.screens.stage import Stage, opened
+from support.world import CLUSTER, World
 from textual.binding import Binding
 from textual.command import DiscoveryHit
 from textual.events import Key
 from textual.widgets import Input
-from world import CLUSTER, World
 
 PLACES = (
     FleetScreen,
@@ -208,7 +208,7 @@ async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
 async def _effect(stage: Stage, noun: str, command: UiCommand, way: str) -> object:
     """Return what changes on the screen when the command runs this way."""
     place = await _arrive(stage, noun)
-    clock = stage.app.survey.hsmctl.clock
+    clock = stage.app.survey.connection.clock
     clock.sleep(1)
     began = clock.now()
     if way == "key":

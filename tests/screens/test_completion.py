@@ -12,13 +12,13 @@ from hsmctl.screens.widgets import form_window as windows
 from hsmctl.screens.widgets.completion import Completion, paths
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
-from stage import Stage, opened
+from support.screens.stage import Stage, opened
+from support.world import CLUSTER, World, aes
 from textual.widgets import Input
-from world import CLUSTER, World, aes
 
-from hsmctl.app import Hsmctl
-from hsmctl.cli import form_runner as forms
-from hsmctl.cli.form_fields import FieldValues, Form, FormAnswer
+from hsmctl.app import forms
+from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
+from hsmctl.connection import Connection
 
 
 def test_tab_goes_through_what_fits_and_ends_where_it_is_whole() -> None:
@@ -120,7 +120,7 @@ class Slow:
     def form(self, path: Sequence[str]) -> Form:
         return forms.form(path)
 
-    def fill(self, facade: Hsmctl, form: Form, filled: FieldValues) -> FormAnswer:
+    def fill(self, connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         self.began.set()
         assert self.go.wait(20)
         return FormAnswer(lines=("made at last",))

@@ -5,11 +5,12 @@ from __future__ import annotations
 from datetime import timedelta
 
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from stage import opened
+from support.screens.stage import opened
+from support.world import ACCOUNT, CLUSTER, NOW, REGION
 from textual.widgets import Button
-from world import ACCOUNT, CLUSTER, NOW, REGION
 
-from hsmctl.change.rules.plan import Action, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.rules.actions import ClusterAction
 
 LONG = Plan(
     title="scale",
@@ -17,11 +18,13 @@ LONG = Plan(
     account=ACCOUNT,
     made_at=NOW,
     cluster_id=CLUSTER,
-    preconditions=(Precondition(what="nobody joins", holds=False, why="one does", way_out="wait"),),
+    preconditions=(Precondition(what="nobody joins", holds=False, why="one does", fix="wait"),),
     steps=(
-        Step(action=Action.CREATE_HSM, says="create an HSM", usual=timedelta(minutes=6)),
-        Step(action=Action.WRITE_SECRET, says=f"put the password into file /tmp/{'deep/' * 7}admin.pw and read it"),
-        *(Step(action=Action.WAIT_HSM, says=f"wait for HSM {number}") for number in range(30)),
+        Step(action=ClusterAction.CREATE_HSM, says="create an HSM", usual=timedelta(minutes=6)),
+        Step(
+            action=ClusterAction.WRITE_SECRET, says=f"put the password into file /tmp/{'deep/' * 7}admin.pw and read it"
+        ),
+        *(Step(action=ClusterAction.WAIT_HSM, says=f"wait for HSM {number}") for number in range(30)),
     ),
 )
 

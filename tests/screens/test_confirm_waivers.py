@@ -10,26 +10,28 @@ from typing import Any, cast
 
 import click
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from stage import Stage, staged
+from support.screens.stage import Stage, staged
+from support.world import CLUSTER, World, three_hsms
 from textual.widgets import Button, Input
-from world import CLUSTER, World, three_hsms
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import HsmState
-from hsmctl.aws.metric_values import Sample
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, plan_from_record
-from hsmctl.cli.safety_overrides import OPTIONS
+from hsmctl.cli.change import OPTIONS
 from hsmctl.cluster.commands import cluster, hsm
-from hsmctl.cluster.rules import key_count_checks, safety_checks
+from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules import safety_checks
+from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal
+from hsmctl.connection import Connection
 
 
 async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps(tmp_path: Path) -> None:
-    world, facade = _degraded(tmp_path)
-    async with staged(facade, (100, 34)) as stage:
+    world, connection = _degraded(tmp_path)
+    async with staged(connection, (100, 34)) as stage:
         await _adding(stage)
         await stage.sees_line("✖ no HSM is degraded")
         await stage.sees_line("fix: wait", "or --allow-degraded REASON")
@@ -43,15 +45,15 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
         await stage.pilot.press("enter")
         await stage.settle()
     assert len(world.plane.held[CLUSTER].hsms) == 4
-    [started] = [record for record in facade.journal.records() if record["kind"] == "operation-started"]
+    [started] = [record for record in connection.journal.records() if record["kind"] == "operation-started"]
     plan = plan_from_record(cast("Mapping[str, Any]", started["plan"]))
     waived = {each.what: each.waived for step in plan.steps for each in step.preconditions}
     assert waived["no HSM is degraded or unhealthy"] == "maintenance 4711"
 
 
 async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) -> None:
-    world, facade = _degraded(tmp_path)
-    async with staged(facade, (80, 24)) as stage:
+    world, connection = _degraded(tmp_path)
+    async with staged(connection, (80, 24)) as stage:
         await _adding(stage)
         await stage.sees("--allow-degraded")
         await stage.pilot.press("space", "space", "enter")
@@ -62,9 +64,9 @@ async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) ->
 
 
 async def test_what_cannot_be_waived_says_so_and_takes_no_reason(tmp_path: Path) -> None:
-    world, facade = _degraded(tmp_path)
+    world, connection = _degraded(tmp_path)
     world.estate.hold_error = Unreachable("holds", "the disk is gone")
-    async with staged(facade, (100, 40)) as stage:
+    async with staged(connection, (100, 40)) as stage:
         await stage.press("enter")
         await stage.enter("arm")
         await stage.enter("remove")
@@ -75,13 +77,13 @@ async def test_what_cannot_be_waived_says_so_and_takes_no_reason(tmp_path: Path)
 
 
 async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_path: Path) -> None:
-    _, facade = _degraded(tmp_path)
-    plan = facade.hsm.plan_replace(three_hsms(), three_hsms().hsms[0].hsm_id, {}, keep_ip=False)
+    _, connection = _degraded(tmp_path)
+    plan = connection.use(Hsms).plan_replace(three_hsms(), three_hsms().hsms[0].hsm_id, {}, keep_ip=False)
     assert plan.destructive
     degraded = replace(plan.steps[0].preconditions[-1], what="it is well", holds=False, waiver="--allow-degraded")
     plan = replace(plan, preconditions=(degraded,))
     answers: list[Plan | None] = []
-    async with staged(facade, (100, 40)) as stage:
+    async with staged(connection, (100, 40)) as stage:
         await stage.app.push_screen(ConfirmWindow(plan), answers.append)
         await stage.sees("to confirm, type aaaaaa, the end of hsm-aaaaaaaaaaa")
         await stage.pilot.press(*"because", "enter", *"aaaaaa")
@@ -127,11 +129,11 @@ def test_the_last_copy_of_a_key_is_waived_only_while_nobody_could_count(tmp_path
     assert unseen.met
     counts = {hsm.hsm_id: [Sample(world.clock.now(), 9 if hsm.hsm_id == going else 5)] for hsm in three_hsms().hsms}
     seen = key_count_checks.not_richest(three_hsms(), leaving, Ok(counts)).waived_by(unseen.waived)
-    assert seen.key is SafetyCheck.RICHEST
+    assert seen.key is SafetyCheck.MOST_KEYS
     assert not seen.met
 
 
-def _degraded(folder: Path) -> tuple[World, Hsmctl]:
+def _degraded(folder: Path) -> tuple[World, Connection]:
     """A cluster with a degraded HSM."""
     world = World()
     first, second, third = three_hsms().hsms

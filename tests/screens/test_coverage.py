@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hsmctl.screens.places.sync_coverage import CoverageScreen
-from stage import opened
-from world import HSMS, World
+from support.screens.stage import opened
+from support.world import HSMS, World
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind

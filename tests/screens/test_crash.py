@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.app import HsmctlApp
-from world import World
+from support.world import World
 
 PROGRAM = """
 import sys
 sys.path[:0] = {path!r}
-from world import World
-from hsmctl.cli.root import run
+from support.world import World
+from hsmctl.app.root import run
 world = World()
 def clusters(ids=()):
     pin = "s3cret-" + str(7 * 6)

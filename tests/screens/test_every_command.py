@@ -13,9 +13,9 @@ from hsmctl.screens.places.kms import KMS_FORMS
 from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command_list import COMMON, NOUNS
 from hsmctl.screens.widgets.form_window import FormWindow
-from stage import Stage, staged
-from timeline_world import event, logged
-from world import CLUSTER, HSMS, World, lab_context
+from support.screens.stage import Stage, staged
+from support.status.timeline_world import event, logged
+from support.world import CLUSTER, HSMS, World, lab_context
 
 from hsmctl.base.settings_entries import ClientEntry
 
@@ -30,7 +30,7 @@ def _place(stage: Stage) -> PlaceScreen:
 
 
 def _checked(stage: Stage) -> bool:
-    return stage.app.survey.estate.checks[CLUSTER].ended == stage.app.survey.hsmctl.clock.now()
+    return stage.app.survey.estate.checks[CLUSTER].ended == stage.app.survey.connection.clock.now()
 
 
 EVERYWHERE: dict[str, tuple[str, Seen]] = {
@@ -44,7 +44,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "filter": ("", "text  !text  column:value"),
     "line": ("", lambda stage: bool(_place(stage).query("CommandLine"))),
     "help": ("", "help · fleet"),
-    "refresh": ("", lambda stage: stage.app.survey.estate.read_at == stage.app.survey.hsmctl.clock.now()),
+    "refresh": ("", lambda stage: stage.app.survey.estate.read_at == stage.app.survey.connection.clock.now()),
     "describe": ("", "esc closes"),
     "copy": ("", lambda stage: stage.app.clipboard == HSMS[0]),
     "sort": ("", "HSM↑"),
@@ -218,7 +218,7 @@ async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
     app.copy_to_clipboard("")
     for line in app.screen.query("FilterLine, CommandLine"):
         await line.remove()
-    app.survey.hsmctl.clock.sleep(1)
+    app.survey.connection.clock.sleep(1)
     app.survey.arming.arm()
     if noun != "fleet":
         app.go(noun, app.survey.estate.cluster(CLUSTER), HSMS[0] if noun == "hsm" else "")

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.places.place import PlaceScreen
-from stage import opened
+from support.screens.stage import opened
+from support.world import World
 from textual.screen import Screen
-from world import World
 
 
 class Watched(HsmctlApp):

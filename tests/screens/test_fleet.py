@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from threading import Event
 
-from stage import opened, staged
-from world import CLUSTER, HSMS, FakePlane, World, lab_context, three_hsms
+from support.screens.stage import opened, staged
+from support.world import CLUSTER, HSMS, FakePlane, World, lab_context, three_hsms
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Denied, Unreachable
@@ -40,9 +40,9 @@ async def test_a_missing_key_and_its_hsm_are_named_on_top() -> None:
 
 async def test_nothing_is_called_good_before_the_status_is_read() -> None:
     world, go = World(), Event()
-    facade, now = world.hsmctl(), world.estate.now
+    connection, now = world.hsmctl(), world.estate.now
     world.estate.now = lambda: (go.wait(10), now())[1]
-    async with staged(facade, settled=False) as stage:
+    async with staged(connection, settled=False) as stage:
         await stage.sees("reading users, backups, network and metrics of 1 cluster")
         await stage.sees_line("◌ lab", "ACTIVE")
         go.set()

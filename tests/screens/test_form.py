@@ -11,15 +11,15 @@ from hsmctl.screens.places.key_commands import KEYS
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.form_window import Choice, FormWindow
-from stage import Stage, opened, staged
+from support.screens.stage import Stage, opened, staged
+from support.world import World, aes
 from textual.events import Key
 from textual.widgets import Input
-from world import World, aes
 
+from hsmctl.app import forms
+from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, command_line, words
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.secret import Secret
-from hsmctl.cli import form_runner as forms
-from hsmctl.cli.form_fields import Field, FieldKind, Form, FormAnswer, command_line, words
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 
 @pytest.mark.parametrize("command", [command for command in KEYS if command.form], ids=lambda each: each.name)
@@ -51,17 +51,17 @@ def test_standard_input_is_nobodys() -> None:
 
 
 def test_what_was_typed_for_a_command_that_refuses_is_asked_again() -> None:
-    facade, asked = World().hsmctl(), list[str]()
+    connection, asked = World().hsmctl(), list[str]()
 
     def ask(prompt: str) -> Secret:
         asked.append(prompt)
         return Secret("wrong")
 
-    facade.ask = ask
+    connection.ask = ask
     for _ in range(2):
-        facade.asked("passphrase of ca.key")
+        connection.asked(Prompt(PromptKind.PASSPHRASE, "ca.key"))
         with pytest.raises(UsageError):
-            forms.fill(facade, forms.form(("cluster", "init", "sign")), {"ca_key": ["a"], "ca_key_out": ["b"]})
+            forms.fill(connection, forms.form(("cluster", "init", "sign")), {"ca_key": ["a"], "ca_key_out": ["b"]})
     assert asked == ["passphrase of ca.key"] * 2
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from stage import Stage, opened, staged
-from world import CLUSTER, World, three_hsms
+from support.screens.stage import Stage, opened, staged
+from support.world import CLUSTER, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
-from hsmctl.cluster.rules.initialization import Initialization
+from hsmctl.state.rules.initialization import Initialization
 
 
 def _unclaimed(state: ClusterState = ClusterState.UNINITIALIZED, **more: object) -> World:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from stage import opened
+from support.screens.stage import opened
+from support.world import HSMS, World, aes
 from textual.events import Paste
-from world import HSMS, World, aes
 
 from hsmctl.base.errors import Unreachable
 

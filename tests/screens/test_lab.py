@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from stage import opened
-from world import HSMS, World
+from support.screens.stage import opened
+from support.world import HSMS, World
 
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.lab_client.ports import LabFault
+from hsmctl.lab_client.values import LabFault
 
 
 async def test_processes_are_shown_with_what_they_suffer_from() -> None:

@@ -16,18 +16,18 @@ from hsmctl.screens.state.hints import UI_NAMES, ui_hint
 from hsmctl.screens.state.typed_arguments import typed_values
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.plot import bar_lines, over_time
-from stage import NEVER, opened, staged
+from support.screens.stage import NEVER, opened, staged
+from support.status.timeline_world import logged
+from support.world import CLUSTER, HSMS, NOW, World, aes
+from support.world_faults import FAULTS, healthy
 from textual.events import Key, MouseScrollDown
-from timeline_world import logged
-from world import CLUSTER, HSMS, NOW, World, aes
-from world_faults import FAULTS, healthy
 
-from hsmctl.access.user_steps import UserSteps
-from hsmctl.aws.metric_values import Sample
+from hsmctl.access.user import UserSteps
+from hsmctl.app.forms import form
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.cli.form_runner import form
-from hsmctl.lab_client.ports import LabFault
+from hsmctl.lab_client.values import LabFault
 
 
 def burst(stage, text):
@@ -99,7 +99,7 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
 async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
-        answer = start(lambda: UserSteps._new_password(SimpleNamespace(ask=ask), "bob"))
+        answer = start(lambda: UserSteps._new_password(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob"))
         await stage.sees("new password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")

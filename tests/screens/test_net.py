@@ -5,18 +5,18 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from connectivity import scenario
-from network_world import SnapshotNetwork, cluster_of
-from stage import staged
-from world import World, lab_context
+from support.net.connectivity import scenario
+from support.net.network_world import SnapshotNetwork, cluster_of
+from support.screens.stage import staged
+from support.world import World, lab_context
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.connection import Connection
 from hsmctl.net.explain import load
 from hsmctl.net.rules.endpoint import Client
 
 
-def prepared(name: str) -> tuple[World, Hsmctl, dict[str, Any]]:
+def prepared(name: str) -> tuple[World, Connection, dict[str, Any]]:
     """The network of a test case, with its only client registered as app1."""
     document = scenario(name)
     world = World()
@@ -28,8 +28,8 @@ def prepared(name: str) -> tuple[World, Hsmctl, dict[str, Any]]:
 
 
 async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
-    _, facade, document = prepared("same-vpc")
-    async with staged(facade, (120, 40)) as stage:
+    _, connection, document = prepared("same-vpc")
+    async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()
         hsm = document["hsm"]["HsmId"]
@@ -40,8 +40,8 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
 
 
 async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -> None:
-    _, facade, _ = prepared("client-without-the-group")
-    async with staged(facade, (120, 40)) as stage:
+    _, connection, _ = prepared("client-without-the-group")
+    async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()
         await stage.sees_line("app1 →", "BLOCKED")
@@ -51,8 +51,8 @@ async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -
 
 
 async def test_the_worst_way_is_drawn_first_and_the_others_are_named() -> None:
-    _, facade, _ = prepared("closed-acl-in-one-subnet")
-    async with staged(facade, (120, 40)) as stage:
+    _, connection, _ = prepared("closed-acl-in-one-subnet")
+    async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()
         await stage.sees_line("✖ app1", "‹✖›", "2 of 3: NACL_FWD_EGRESS_DENY")
@@ -64,25 +64,25 @@ async def test_the_worst_way_is_drawn_first_and_the_others_are_named() -> None:
 
 
 async def test_ways_that_are_alike_are_drawn_once() -> None:
-    _, facade, _ = prepared("same-vpc")
-    async with staged(facade, (120, 40)) as stage:
+    _, connection, _ = prepared("same-vpc")
+    async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()
         await stage.sees_line(" also  hsm-2, hsm-3")
 
 
 async def test_a_low_screen_counts_the_stations_of_a_sound_direction_before_it_drops_the_fix() -> None:
-    _, facade, _ = prepared("transit-zone")
-    async with staged(facade, (80, 16)) as stage:
+    _, connection, _ = prepared("transit-zone")
+    async with staged(connection, (80, 16)) as stage:
         await stage.press("n")
         await stage.settle()
         await stage.sees("hops OK", "TGW_AZ_NOT_ATTACHED:", " fix ")
 
 
 async def test_a_client_is_asked_about_by_hand_and_nonsense_is_refused() -> None:
-    _, facade, document = prepared("same-vpc")
-    facade.settings = replace(facade.settings, context=replace(facade.context, clients=()))
-    async with staged(facade, (120, 40)) as stage:
+    _, connection, document = prepared("same-vpc")
+    connection.settings = replace(connection.settings, context=replace(connection.context, clients=()))
+    async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.sees("This context has no clients.")
         await stage.enter("client nonsense")
@@ -93,8 +93,8 @@ async def test_a_client_is_asked_about_by_hand_and_nonsense_is_refused() -> None
 
 
 async def test_without_a_client_host_there_is_nobody_to_probe_from() -> None:
-    _, facade, _ = prepared("same-vpc")
-    async with staged(facade) as stage:
+    _, connection, _ = prepared("same-vpc")
+    async with staged(connection) as stage:
         await stage.press("n", "c")
         await stage.sees("has no client host")
 

@@ -9,16 +9,19 @@ from threading import Event
 
 from hsmctl.screens.places.operation import OperationScreen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from operation_world import BEGUN, with_operation
-from stage import Stage, staged
+from support.screens.operation_world import BEGUN, with_operation
+from support.screens.stage import Stage, staged
+from support.status.timeline_world import event
+from support.world import CLUSTER, HSMS, World
 from textual.events import Key
 from textual.widgets import Button
-from timeline_world import event
-from world import CLUSTER, HSMS, World
 
-from hsmctl.base.secret import Secret
+from hsmctl.app.plans import playbook_of
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.event import StepDone
-from hsmctl.change.rules.plan import Action, Effect, Plan, Step
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.actions import ClusterAction
 
 
 async def test_nothing_changes_before_arming(tmp_path: Path) -> None:
@@ -49,13 +52,13 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
 
 
 async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: Path) -> None:
-    facade = World().hsmctl(folder=tmp_path)
+    connection = World().hsmctl(folder=tmp_path)
     asked: list[str] = []
-    facade.ask = partial(_answer, asked)
-    async with staged(facade) as stage:
+    connection.ask = partial(_answer, asked)
+    async with staged(connection) as stage:
         await _armed_at_cluster(stage)
         for _ in range(2):
-            facade.asked("new password of ann")
+            connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"))
             await stage.enter("add")
             await stage.sees("create an HSM")
             await stage.press("right", "enter")
@@ -77,13 +80,13 @@ async def test_cancel_and_escape_change_nothing(tmp_path: Path) -> None:
 
 
 async def test_what_goes_on_again_begins_where_it_stood(tmp_path: Path) -> None:
-    facade = World().hsmctl(folder=tmp_path)
-    plan = facade.hsm.plan_add(facade.cluster.only(None), ["eu-central-1a"], {})
-    events = facade.operations.apply(plan, facade.playbook("cluster"))
+    connection = World().hsmctl(folder=tmp_path)
+    plan = connection.use(Hsms).plan_add(connection.account.only(None), ["eu-central-1a"], {})
+    events = connection.operations.apply(plan, playbook_of(connection, "cluster"))
     next(each for each in events if isinstance(each, StepDone))
     events.close()  # type: ignore[attr-defined]
-    async with staged(facade, (100, 34)) as stage:
-        (operation,) = facade.operations.all()
+    async with staged(connection, (100, 34)) as stage:
+        (operation,) = connection.operations.all()
         started: list[int] = []
         stage.app.changed.subscribe(stage.app.screen, lambda estate: started.extend(run.done for run in estate.runs))
         await stage.app.survey.resume(operation)
@@ -117,7 +120,7 @@ async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_
 
 async def test_what_cannot_be_undone_takes_the_end_of_the_id() -> None:
     async with staged(World().hsmctl()) as stage:
-        gone = Step(action=Action.DELETE_CLUSTER, says="delete the cluster", effect=Effect.DESTROY)
+        gone = Step(action=ClusterAction.DELETE_CLUSTER, says="delete the cluster", effect=Effect.DESTROY)
         plan = replace(_plan(), cluster_id=CLUSTER, steps=(gone,))
         answers: list[Plan | None] = []
         await stage.app.push_screen(ConfirmWindow(plan), answers.append)
@@ -216,8 +219,8 @@ async def _armed_at_cluster(stage: Stage) -> None:
 
 def _plan() -> Plan:
     world = World()
-    facade = world.hsmctl()
-    return facade.hsm.plan_add(world.plane.held[CLUSTER], ["eu-central-1a"], {})
+    connection = world.hsmctl()
+    return connection.use(Hsms).plan_add(world.plane.held[CLUSTER], ["eu-central-1a"], {})
 
 
 async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operation(tmp_path: Path) -> None:

@@ -7,10 +7,10 @@ import asyncio
 import pytest
 from hsmctl.screens import password_asker
 from hsmctl.screens.state.background_threads import call
-from stage import Stage, opened
+from support.screens.stage import Stage, opened
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 
 async def test_what_is_typed_reaches_the_service_and_not_the_screen() -> None:
@@ -36,7 +36,7 @@ async def test_escape_refuses() -> None:
 async def _asked(stage: Stage) -> asyncio.Task[Secret]:
     """Ask for a password as a service does, and wait until the window is open."""
     ask = password_asker(stage.app)
-    asking = asyncio.create_task(call(lambda: ask("password of ops_cu")))
+    asking = asyncio.create_task(call(lambda: ask(Prompt(PromptKind.PASSWORD, "ops_cu"))))
     while len(stage.app.screen_stack) == 1:
         await stage.pilot.pause()
     await stage.pilot.pause()

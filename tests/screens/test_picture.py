@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
-from world import World
+from support.command_run import hsmctl
+from support.world import World
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stage import opened
-from world import World
+from support.screens.stage import opened
+from support.world import World
 
 from hsmctl.base.errors import Denied
 from hsmctl.posture.rules.account import PolicyStatement

@@ -1,7 +1,7 @@
 """The recovery place shows the report, capacity and the loss of each zone."""
 
-from stage import opened
-from world import CLUSTER, World
+from support.screens.stage import opened
+from support.world import CLUSTER, World
 
 
 async def test_all_parts_are_shown_with_the_next_step():

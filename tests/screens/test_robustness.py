@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command_list import NOUNS
-from stage import opened, staged
-from world import CLUSTER, World, aes, three_hsms
+from support.screens.stage import opened, staged
+from support.world import CLUSTER, World, aes, three_hsms
 
 
 async def test_every_place_is_drawn_in_60_by_20_and_through_a_storm_of_resizes() -> None:
@@ -40,7 +40,7 @@ async def test_signs_say_it_without_colour(monkeypatch: pytest.MonkeyPatch, no_c
 async def test_a_signal_ends_the_session_in_good_order(number: signal.Signals) -> None:
     handlers = {each: signal.getsignal(each) for each in (signal.SIGTERM, signal.SIGHUP)}
     try:
-        async with staged(World().hsmctl(), heeds=True) as stage:
+        async with staged(World().hsmctl(), handles_signals=True) as stage:
             os.kill(os.getpid(), number)
             await stage.until(lambda: stage.app.return_code, "the end")
             assert stage.app.return_code == 128 + number

@@ -13,13 +13,13 @@ from hsmctl.screens.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile
 from hsmctl.screens.widgets.prompt import CommandLine
 from hsmctl.screens.widgets.theme import checked_theme as checked_theme
-from stage import Stage, opened, staged
+from support.screens.stage import Stage, opened, staged
+from support.world import World, three_hsms
 from textual.widgets import Input
-from world import World, three_hsms
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context, ContextKind
+from hsmctl.connection import Connection
 
 AWS = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="eu-central-1")
 
@@ -54,9 +54,9 @@ async def test_a_protected_context_wants_a_reason_and_hands_it_on() -> None:
         assert not stage.app.survey.arming.armed
         await stage.enter("arm restore the database")
         await stage.sees_line("ARMED")
-        assert stage.app.survey.hsmctl.break_glass == "restore the database"
+        assert stage.app.survey.connection.break_glass == "restore the database"
         await stage.enter("disarm")
-        assert stage.app.survey.hsmctl.break_glass == ""
+        assert stage.app.survey.connection.break_glass == ""
 
 
 @pytest.mark.parametrize("context", [replace(AWS, read_only=True), replace(AWS, name="")])
@@ -208,7 +208,7 @@ def test_the_last_lines_are_kept_each_once(tmp_path: Path) -> None:
 class FakeElsewhere:
     """Contexts in memory."""
 
-    def __init__(self, known: dict[str, Hsmctl]) -> None:
+    def __init__(self, known: dict[str, Connection]) -> None:
         self.known = known
         self.asked: list[tuple[str | None, str | None]] = []
 
@@ -218,7 +218,7 @@ class FakeElsewhere:
     def regions(self) -> Sequence[str]:
         return ()
 
-    def open(self, context: str | None, region: str | None) -> Hsmctl:
+    def open(self, context: str | None, region: str | None) -> Connection:
         self.asked.append((context, region))
         if (region or context) not in self.known:
             raise Conflict(f"no context {context}", "there is none", "hsmctl config show")

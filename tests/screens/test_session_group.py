@@ -10,13 +10,13 @@ import pytest
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import UnopenedContext, open_contexts
 from hsmctl.screens.state.short_names import region_word
-from stage import Stage, staged
-from world import World, three_hsms
+from support.screens.stage import Stage, staged
+from support.world import World, three_hsms
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.settings import Context, ContextKind
+from hsmctl.connection import Connection
 
 PROD = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="us-east-1", protect=True)
 STAGING = replace(PROD, name="staging", region="eu-central-1", protect=False)
@@ -129,7 +129,7 @@ def test_regions_are_short_as_the_ids_of_their_zones() -> None:
 class Known(OtherContexts):
     """Contexts and regions in memory."""
 
-    def __init__(self, known: dict[tuple[str | None, str | None], Hsmctl]) -> None:
+    def __init__(self, known: dict[tuple[str | None, str | None], Connection]) -> None:
         self.known = known
         self.asked: list[tuple[str | None, str | None]] = []
 
@@ -139,14 +139,14 @@ class Known(OtherContexts):
     def regions(self) -> Sequence[str]:
         return ()
 
-    def open(self, context: str | None, region: str | None) -> Hsmctl:
+    def open(self, context: str | None, region: str | None) -> Connection:
         self.asked.append((context, region))
         if (context, region) not in self.known:
             raise Conflict(f"no context {context}", "there is none", "hsmctl config show")
         return self.known[context, region]
 
 
-def _place(name: str, context: Context, folder: Path, error: HsmctlError | None = None) -> tuple[World, Hsmctl]:
+def _place(name: str, context: Context, folder: Path, error: HsmctlError | None = None) -> tuple[World, Connection]:
     """A lab with one cluster in its own region. AWS returns this cluster, or this error."""
     world = World()
     world.aws.error = error

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 from hsmctl.screens.app import HsmctlApp
-from stage import NEVER
+from support.screens.stage import NEVER
+from support.world import HSMS, World
 from textual.pilot import Pilot
-from world import HSMS, World
 
 from hsmctl.base.errors import Denied, Unreachable
 

@@ -9,11 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 from threading import Event
 
-from stage import NEVER, opened, staged
-from world import CLUSTER, HSMS, FakeToken, FakeTokens, World, aes, hsm, seed_keys, three_hsms
+from support.screens.stage import NEVER, opened, staged
+from support.world import CLUSTER, HSMS, FakeToken, FakeTokens, World, aes, hsm, seed_keys, three_hsms
 
 from hsmctl.base.errors import Unreachable
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 
@@ -135,8 +135,7 @@ async def test_what_was_accused_before_stays_accused_while_it_is_asked_again_and
         await stage.press("s")
         await stage.sees_line("✖ db-kek-003", "2/3")
         world.tokens.held[HSMS[1]].pop(0)
-        world.tokens = vars(stage.app.survey.hsmctl)["tokens"] = SlowTokens(world.tokens.held, HSMS[2], answer)
-        del vars(stage.app.survey.hsmctl)["sync"]
+        world.tokens = stage.app.survey.connection.tokens = SlowTokens(world.tokens.held, HSMS[2], answer)
         await stage.pilot.press("c")
         await stage.sees_line("✖ db-kek-003", "2/3")
         await stage.sees_line("◌ db-kek-000")

@@ -10,8 +10,8 @@ import pytest
 from hsmctl.screens.places.export import ending, file_name, formatted
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table_rows import SortOrder, natural_key, sorted_by
-from stage import Stage, opened, staged
-from world import HSMS, World, aes
+from support.screens.stage import Stage, opened, staged
+from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import UsageError
 

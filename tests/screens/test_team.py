@@ -1,16 +1,20 @@
 """The places of teams and fleets: locks and operations of other machines, and the conditions of alerts."""
 
-from stage import opened, staged
-from team_world import TeamWorld
-from world import CLUSTER, ZONES, World, three_hsms
+from support.screens.stage import opened, staged
+from support.state.team_world import TeamWorld
+from support.world import CLUSTER, ZONES, World, three_hsms
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Denied
+from hsmctl.cluster.hsms import Hsms
 
 
 async def test_the_work_of_another_machine_is_shown_until_the_bucket_fails(tmp_path):
     team = TeamWorld()
     other = team.hsmctl(folder=tmp_path / "a")
-    events = other.operations.apply(other.hsm.plan_add(three_hsms(), ZONES[:1], {}), other.playbook("cluster"))
+    events = other.operations.apply(
+        other.use(Hsms).plan_add(three_hsms(), ZONES[:1], {}), playbook_of(other, "cluster")
+    )
     next(events)
     async with staged(team.hsmctl(folder=tmp_path / "b"), (120, 40)) as stage:
         await stage.press("x")

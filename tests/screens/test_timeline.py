@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.places.timeline import parse_time
-from stage import opened, staged
-from timeline_world import event, logged
-from world import CLUSTER, HSMS, NOW, World
+from support.screens.stage import opened, staged
+from support.status.timeline_world import event, logged
+from support.world import CLUSTER, HSMS, NOW, World
 
 from hsmctl.base.errors import Unreachable, UsageError
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from stage import opened
+from support.screens.stage import opened
+from support.world import CLUSTER, World
 from textual.widgets import Button
 from textual.widgets._toast import Toast
-from world import CLUSTER, World
+
+from hsmctl.cluster.hsms import Hsms
 
 
 async def test_toasts_are_shown_whole_however_long_their_titles_are() -> None:
@@ -18,7 +20,7 @@ async def test_toasts_are_shown_whole_however_long_their_titles_are() -> None:
 
 async def test_toasts_leave_the_answers_of_the_fullest_window_free() -> None:
     world = World()
-    plan = world.hsmctl().hsm.plan_remove(world.plane.held[CLUSTER], ["hsm-aaaaaaaaaaa"], {})
+    plan = world.hsmctl().use(Hsms).plan_remove(world.plane.held[CLUSTER], ["hsm-aaaaaaaaaaa"], {})
     async with opened() as stage:
         stage.app.notify("changes are allowed for 10 minutes; :disarm ends this")
         stage.app.push_screen(ConfirmWindow(plan))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from approval_files import write_bundle, write_key
 from hsmctl.screens.widgets.form_window import FormWindow
-from stage import opened, staged
+from support.access.approval_files import write_bundle, write_key
+from support.screens.stage import opened, staged
+from support.world import HSMS, World
 from textual.widgets import Input
-from world import HSMS, World
 
 from hsmctl.base.errors import Unreachable
 
@@ -89,9 +89,9 @@ async def test_a_file_that_asks_for_approval_counts_down_and_is_completed(tmp_pa
 
 async def test_without_a_client_host_it_says_what_is_missing() -> None:
     world = World()
-    facade = world.hsmctl()
+    connection = world.hsmctl()
     world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", "ssh app1")
-    async with staged(facade, (120, 30)) as stage:
+    async with staged(connection, (120, 30)) as stage:
         await stage.press("u")
         await stage.settle()
         await stage.sees("▒")

@@ -18,11 +18,11 @@ from shutil import rmtree
 import atheris
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(ROOT), str(ROOT / "tests" / "support")]
+sys.path[:0] = [str(ROOT), str(ROOT / "tests")]
 
 with atheris.instrument_imports(include=["hsmctl"], enable_loader_override=False):
-    from parser_examples import examples
-    from parsers import PARSERS, damaged
+    from support.parser_examples import examples
+    from support.parsers import PARSERS, damaged
 
 
 class TooSlow(BaseException):

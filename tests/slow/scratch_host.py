@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from functools import wraps
 from pathlib import Path
 
-from forked_runs import ANY, hsmctl, own_lab, require, shell
+from support.forked_runs import ANY, hsmctl, own_lab, require, shell
 
 PROGRAM = Path(__file__).with_name("scratch-host")
 

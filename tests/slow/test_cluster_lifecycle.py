@@ -11,8 +11,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from forked_runs import data, hsmctl, own_lab
 from slow.lab_records import journal
+from support.forked_runs import data, hsmctl, own_lab
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from forked_runs import CLIENT, KILLED, data, hsmctl, own_lab, require, shell
 from slow.interruptions import around_journal_records, die
 from slow.lab_records import journal, requests
+from support.forked_runs import CLIENT, KILLED, data, hsmctl, own_lab, require, shell
 
 pytestmark = pytest.mark.slow
 

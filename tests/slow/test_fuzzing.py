@@ -10,8 +10,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
-from forked_runs import ANY, shell
-from parsers import PARSERS
+from support.forked_runs import ANY, shell
+from support.parsers import PARSERS
 
 pytestmark = pytest.mark.slow
 FUZZER = Path(__file__).with_name("fuzzer.py")

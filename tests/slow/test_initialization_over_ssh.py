@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from forked_runs import CLIENT, Operator, data, hsmctl, own_lab, require, shell
+from support.forked_runs import CLIENT, Operator, data, hsmctl, own_lab, require, shell
 
 pytestmark = pytest.mark.slow
 APPROVERS = ("alice", "bob", "chen", "dara")

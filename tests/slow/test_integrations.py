@@ -13,8 +13,8 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
-from forked_runs import CLIENT, data, hsmctl, require, shell
 from slow.scratch_host import lab_with_ca, libraries, on_scratch_host, succeeds
+from support.forked_runs import CLIENT, data, hsmctl, require, shell
 
 pytestmark = pytest.mark.slow
 WEB = "/etc/hsmctl/integrations/web"

@@ -15,9 +15,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from forked_runs import ANY, CLIENT, KILLED, Operator, data, hsmctl, own_lab, require, shell
 from slow.interruptions import around_journal_records, die
 from slow.scratch_host import on_scratch_host
+from support.forked_runs import ANY, CLIENT, KILLED, Operator, data, hsmctl, own_lab, require, shell
 
 pytestmark = pytest.mark.slow
 Change = tuple[str, str, str]

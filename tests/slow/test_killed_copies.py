@@ -11,8 +11,8 @@ import os
 from collections.abc import Mapping, Sequence
 
 import pytest
-from forked_runs import own_folder, own_lab, preload, start
-from killed_copies import KINDS, STRANGER, Copies, main
+from support.forked_runs import own_folder, own_lab, preload, start
+from support.key.killed_copies import KINDS, STRANGER, Copies, main
 
 pytestmark = pytest.mark.slow
 NO_AWS = {f"AWS_ENDPOINT_URL_{service}": "http://127.0.0.1:1" for service in ("CLOUDHSM_V2", "KMS", "S3", "STS")}

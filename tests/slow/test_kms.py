@@ -15,12 +15,12 @@ from typing import Any
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from forked_runs import CLIENT, Operator, hsmctl, own_lab, shell
-from live_lab import LiveLab, replica, until
+from support.forked_runs import CLIENT, Operator, hsmctl, own_lab, shell
+from support.lab.live_lab import LiveLab, replica, until
 
 from hsmctl.base.secret import Secret
-from hsmctl.lab_client.ports import LabOptions
-from hsmctl.token.ports import Login
+from hsmctl.lab_client.values import LabOptions
+from hsmctl.token.login import Login
 
 pytestmark = pytest.mark.slow
 PASSWORD = "SetByTheOperator1"

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
-from forked_runs import data, hsmctl, own_lab
+from support.forked_runs import data, hsmctl, own_lab
 
 from hsmctl.lab.faults.fault import KINDS
 from hsmctl.lab.faults.network import NET_FAULTS

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 import pytest
-from forked_runs import ANY, data, own_lab, shell
+from support.forked_runs import ANY, data, own_lab, shell
 
 pytestmark = pytest.mark.slow
 EVERYTHING = '{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"*","Resource":"*"}]}'

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from simulation import failure
+from support.cluster.simulation import failure
 
 pytestmark = pytest.mark.slow
 

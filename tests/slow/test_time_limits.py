@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 import pytest
-from forked_runs import ANY, CLIENT, data, hsmctl, own_lab
+from support.forked_runs import ANY, CLIENT, data, hsmctl, own_lab
 
 pytestmark = pytest.mark.slow
 LIMIT = 5

@@ -18,9 +18,9 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import pytest
-from forked_runs import ANY, KILLED, data, hsmctl, own_lab, shell
 from slow.interruptions import before_request, die
 from slow.lab_records import requests
+from support.forked_runs import ANY, KILLED, data, hsmctl, own_lab, shell
 
 pytestmark = pytest.mark.slow
 ADD = "hsm add --zone us-east-1a"

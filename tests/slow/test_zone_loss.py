@@ -13,7 +13,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from forked_runs import ANY, CLIENT, data, hsmctl, own_lab, shell
+from support.forked_runs import ANY, CLIENT, data, hsmctl, own_lab, shell
 
 pytestmark = pytest.mark.slow
 CLIENTS = {"local": CLIENT / "etc", "narrow": Path("narrow")}

@@ -8,11 +8,13 @@ from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
-from emulated_aws import ANYBODY, ZONES, EmulatedAws, active, add_hsm, refusal
+from support.lab.emulated_aws import ANYBODY, ZONES, EmulatedAws, active, add_hsm, refusal
+from support.world import with_clients
 
 from hsmctl.base.errors import Conflict
+from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.lab.aws.hsm_processes import HsmPlace
-from hsmctl.status.io.cloudtrail import AwsAuditLog, AwsCloudTrail
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 HOUR = timedelta(hours=1)
 
@@ -28,7 +30,7 @@ def test_events_have_caller_operation_resources_and_error(aws: EmulatedAws) -> N
     cluster_id = active(aws, hsms)
     hsm = add_hsm(hsms, cluster_id, ZONES[1])
     refusal(hsms, "delete_cluster", ClusterId=ANYBODY)
-    trail, now = AwsCloudTrail(lambda: aws.client("cloudtrail")), aws.now.moment
+    trail, now = AwsCloudTrail(with_clients(lambda *_: aws.client("cloudtrail"))), aws.now.moment
     recorded = trail.of_service(now - HOUR, now + HOUR)
     assert not recorded.cut
     refused = next(each for each in recorded.events if each.name == "DeleteCluster")
@@ -45,7 +47,9 @@ def test_more_pages_than_the_limit_are_reported(aws: EmulatedAws) -> None:
     for _ in range(60):
         refusal(aws.client(), "delete_cluster", ClusterId=ANYBODY)
     now = aws.now.moment
-    recorded = AwsCloudTrail(lambda: aws.client("cloudtrail"), pages=1).of_service(now - HOUR, now + HOUR)
+    recorded = AwsCloudTrail(with_clients(lambda *_: aws.client("cloudtrail")), pages=1).of_service(
+        now - HOUR, now + HOUR
+    )
     assert (recorded.cut, len(recorded.events)) == (True, 50)
 
 
@@ -53,7 +57,7 @@ def test_audit_logs_are_read_per_stream_and_a_missing_log_group_is_an_error(aws:
     place = HsmPlace(hsm_id="hsm-aaaaaaaaaaa", cluster_id="cluster-logged0000", zone=ZONES[0], address="127.16.1.9")
     aws.audit.initialized(place)
     aws.audit.activated(place, ("ops",))
-    log, now = AwsAuditLog(lambda: aws.client("logs")), aws.now.moment
+    log, now = AwsAuditLog(with_clients(lambda *_: aws.client("logs"))), aws.now.moment
     assert log.streams("cluster-logged0000", now - HOUR) == ("hsm-aaaaaaaaaaa",)
     logged = log.entries("cluster-logged0000", "hsm-aaaaaaaaaaa", now - HOUR, now + HOUR)
     assert [each.sequence for each in logged.entries] == list(range(7))
@@ -72,6 +76,6 @@ def test_an_event_of_the_service_has_no_caller() -> None:
         "CloudTrailEvent": json.dumps({**record, "serviceEventDetails": {"backupId": "backup-q2w3e4r5t6y"}}),
     }
     client = SimpleNamespace(lookup_events=lambda **_: {"Events": [raw]})
-    (event,) = AwsCloudTrail(lambda: client).of_service(raw["EventTime"], raw["EventTime"]).events
+    (event,) = AwsCloudTrail(with_clients(lambda *_: client)).of_service(raw["EventTime"], raw["EventTime"]).events
     assert (event.by_service, event.who) == (True, "cloudhsm.amazonaws.com")
     assert event.mentions == {"backup-q2w3e4r5t6y"}

@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_run import Ran, hsmctl
 from hsmctl.screens.state.cluster_problems import problems_of
 from hsmctl.screens.state.fleet_state import FleetState
-from world import CLUSTER
-from world_faults import FAULTS, FaultyWorld, healthy
+from support.command_run import Ran, hsmctl
+from support.world import CLUSTER
+from support.world_faults import FAULTS, FaultyWorld, healthy
 
 from hsmctl.base.marks import Mark
 from hsmctl.lab.faults.fault import KINDS
-from hsmctl.status.status import StatusOptions
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 DOORS = (("status",), ("status", "--host"), ("sync", "check"), ("user", "list"), ("client", "check"))
 QUIET = ("ok", "pending", "note")
@@ -166,8 +166,8 @@ def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path)
     assert 'subject="users"' in file.read_text()
     levels = [line for line in file.read_text().splitlines() if line.startswith("hsmctl_cluster_level{")]
     assert [line.endswith(" 0.0") for line in levels] == [code == 0]
-    facade = world.hsmctl(world.context)
-    (found,) = facade.status.look(StatusOptions())
+    connection = world.hsmctl(world.context)
+    (found,) = connection.use(StatusChecks).look(StatusOptions())
     estate = FleetState("", "", clusters=(found.cluster,), statuses={CLUSTER: found})
     problems = [each for each in problems_of(found.cluster, estate) if each.mark is not Mark.PENDING]
     assert bool(problems) == (code != 0)

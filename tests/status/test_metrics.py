@@ -12,7 +12,7 @@ from urllib.request import urlopen
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from world import CLUSTER, NOW, FakeClock, three_hsms
+from support.world import CLUSTER, NOW, FakeClock, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import World
+from support.command_run import hsmctl
+from support.world import World
 
 from hsmctl.base.errors import Denied, ExitCode
 

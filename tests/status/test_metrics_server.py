@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from urllib.request import urlopen
 
 import pytest
-from live_lab import until
+from support.lab.live_lab import until
 
 from hsmctl.status.io.metrics_server import CONNECTIONS, LimitedServer, metrics_server
 

@@ -6,12 +6,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import CLUSTER, World
+from support.command_run import hsmctl
+from support.world import CLUSTER, World
 
 from hsmctl import status
 from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.status.io.probe_pages import RUNBOOK
+from hsmctl.status.io.metrics_server import RUNBOOK
 from hsmctl.status.rules.alerts import FINDING_ALERTS
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
 
@@ -27,7 +27,8 @@ def test_every_topic_has_an_alert_and_every_alert_a_runbook():
 @pytest.mark.parametrize("verb", ["rules", "dashboard"])
 def test_only_metrics_that_exist_are_used(verb):
     source = "".join(
-        (Path(status.__file__).parent / f"{name}.py").read_text() for name in ("rules/metrics", "probes", "pacing")
+        (Path(status.__file__).parent / f"{name}.py").read_text()
+        for name in ("rules/metrics", "probes", "region_collector")
     )
     used = {name.removesuffix("_total") for name in re.findall(r"hsmctl_\w+", hsmctl(World(), "metrics", verb).out)}
     assert set() < used <= {*re.findall(r'"(hsmctl_\w+)"', source)}

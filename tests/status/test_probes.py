@@ -8,16 +8,15 @@ from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import pytest
-from world import CLUSTER, FakeClock, FakePlane, World, three_hsms
+from support.world import CLUSTER, FakeClock, FakePlane, World, three_hsms
 
 from hsmctl.base.errors import Denied
 from hsmctl.status.batch_reader import SLOW_SECONDS, BatchReader
 from hsmctl.status.io.prometheus import PrometheusExporter
-from hsmctl.status.pacing import Pacing, RequestQuota
 from hsmctl.status.probes import Probes
-from hsmctl.status.region_collector import FORGET_SECONDS, RegionCollector
+from hsmctl.status.region_collector import FORGET_SECONDS, Pacing, RegionCollector, RequestQuota
 from hsmctl.status.rules.targets import region_targets
-from hsmctl.status.status import StatusOptions
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 OTHER = "cluster-zzzzzzzzzzz"
 LONG = 60
@@ -26,7 +25,9 @@ LONG = 60
 def probes(**worlds):
     def collector(region, world):
         labels = {"environment": "lab", "context": "prod", "region": region}
-        return RegionCollector(labels, lambda: BatchReader(world.hsmctl().status, StatusOptions()), world.clock, 60)
+        return RegionCollector(
+            labels, lambda: BatchReader(world.hsmctl().use(StatusChecks), StatusOptions()), world.clock, 60
+        )
 
     regions = [collector(*each) for each in worlds.items()]
     return closing(Probes(clock=FakeClock(), regions=regions, pacing=Pacing(FakeClock(), 10), exporters=()))
@@ -46,11 +47,11 @@ def deny(ids=()):
 
 def test_a_batch_has_the_findings_of_status_for_fewer_requests():
     world = World(plane=FakePlane(three_hsms(), replace(three_hsms(), cluster_id=OTHER)))
-    service, metrics, backups = world.hsmctl().status, [], []
+    service, metrics, backups = world.hsmctl().use(StatusChecks), [], []
     expected = {each.cluster.cluster_id: each.findings for each in service.look(StatusOptions())}
     source = type("Source", (), {"samples_across": recorded(metrics, service.metrics.samples_across)})
     world.plane.backups = recorded(backups, world.plane.backups)
-    reader = BatchReader(replace(service, metrics=source), StatusOptions())
+    reader = BatchReader(StatusChecks(service.connection, source), StatusOptions())
     for _ in range(2):
         assert {name: each.findings for name, each in reader.read([CLUSTER, OTHER]).items()} == expected
     assert (len(metrics), len(backups)) == (2 * 4, 2)

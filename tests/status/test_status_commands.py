@@ -9,11 +9,11 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from command_run import SCRATCH, Ran, hsmctl
-from memory_clients import HangingConsoles
-from operation_world import OTHER, with_operation
 from prometheus_client.parser import text_string_to_metric_families
-from world import CLUSTER, HSMS, NOW, World, customer_ca, three_hsms
+from support.command_run import SCRATCH, Ran, hsmctl
+from support.host.memory_clients import HangingConsoles
+from support.screens.operation_world import OTHER, with_operation
+from support.world import CLUSTER, HSMS, NOW, World, customer_ca, three_hsms
 
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.errors import Denied, ExitCode, Unreachable

@@ -8,13 +8,14 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from world import CLUSTER, HSMS, NOW, three_hsms
+from support.world import CLUSTER, HSMS, NOW, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
-from hsmctl.aws.metric_values import KeyStore, Sample
+from hsmctl.aws.key_store import KeyStore
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status, exit_code, worst_first
@@ -79,7 +80,7 @@ def test_a_fact_that_could_not_be_read_is_unknown_never_ok(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("kms:X denied", "no policy", "have it allowed"))}
     found = judged(replace(WELL, **denied))
     (problem,) = found.problems
-    assert (problem.severity, problem.grade, problem.way_out) == (StatusSeverity.UNKNOWN, None, "have it allowed")
+    assert (problem.severity, problem.grade, problem.fix) == (StatusSeverity.UNKNOWN, None, "have it allowed")
     assert "kms:X denied: no policy" in problem.says
     assert exit_code([found], []) is ExitCode.PARTIAL
     assert [str(error) for error in found.errors] == ["kms:X denied: no policy"]

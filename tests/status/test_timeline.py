@@ -6,18 +6,21 @@ from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
-from timeline_world import ALICE, WHEN, event, logged
-from world import CLUSTER, HSMS, NOW, World
+from support.status.timeline_world import ALICE, WHEN, event, logged
+from support.world import CLUSTER, HSMS, NOW, World
 
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.change.rules.event import OperationFinished
+from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline
+from hsmctl.status.timeline import Timelines
+from hsmctl.sync.holds import ClusterHolds
 
 OURS = "arn:aws:iam::111122223333:user/ops"
 
 
 def collected(world: World, cluster_id: str = CLUSTER) -> Timeline:
-    return world.hsmctl().timeline.collect(cluster_id, WHEN - timedelta(hours=1), NOW, 5)
+    return world.hsmctl().use(Timelines).collect(cluster_id, WHEN - timedelta(hours=1), NOW, 5)
 
 
 def test_sources_are_joined_into_one_list_by_time() -> None:
@@ -89,10 +92,10 @@ def test_too_many_events_are_reported() -> None:
 
 def test_operations_of_hsmctl_are_events(tmp_path: Path) -> None:
     world = World()
-    facade = world.hsmctl(folder=tmp_path)
-    plan = facade.cluster.plan_add_hsms(facade.cluster.show(CLUSTER), ["eu-central-1a"])
-    assert isinstance(list(facade.cluster.apply(plan))[-1], OperationFinished)
-    facade.hold.put(CLUSTER, "the last copy")
+    connection = world.hsmctl(folder=tmp_path)
+    plan = connection.use(ClusterSteps).plan_add_hsms(connection.account.cluster(CLUSTER), ["eu-central-1a"])
+    assert isinstance(list(connection.use(ClusterSteps).apply(plan))[-1], OperationFinished)
+    connection.use(ClusterHolds).put(CLUSTER, "the last copy")
     told = [each.says for each in collected(world).happenings]
     title = f"add 1 HSM to {CLUSTER}"
     assert [f"started: {title}", "done: create an HSM in eu-central-1a", f"finished: {title}", "the last copy"] == told
@@ -100,20 +103,20 @@ def test_operations_of_hsmctl_are_events(tmp_path: Path) -> None:
 
 def test_a_plan_warns_about_recent_changes_by_others() -> None:
     world = World()
-    facade = world.hsmctl()
-    plan = facade.cluster.plan_add_hsms(facade.cluster.show(CLUSTER), ["eu-central-1a"])
+    connection = world.hsmctl()
+    plan = connection.use(ClusterSteps).plan_add_hsms(connection.account.cluster(CLUSTER), ["eu-central-1a"])
     world.trail.events = [
         event("DeleteHsm", CLUSTER, minutes=4),
         event("DeleteHsm", CLUSTER, minutes=-60),
         event("CreateHsm", CLUSTER, minutes=5, who=OURS),
     ]
-    assert facade.timeline.warned(plan).warnings == (
+    assert connection.use(Timelines).warned(plan).warnings == (
         f"{ALICE} called DeleteHsm 6 min ago (reported by CloudTrail, up to 15 min late)",
     )
     world.trail.error = Denied("cloudtrail:LookupEvents denied")
-    (said,) = facade.timeline.warned(plan).warnings
+    (said,) = connection.use(Timelines).warned(plan).warnings
     assert said == "UNKNOWN whether someone else is changing this cluster: cloudtrail:LookupEvents denied"
-    assert facade.timeline.warned(replace(plan, cluster_id=None)).warnings == ()
+    assert connection.use(Timelines).warned(replace(plan, cluster_id=None)).warnings == ()
 
 
 def test_events_of_the_service_are_shown_and_are_no_alarm() -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from command_run import hsmctl
-from timeline_world import event, logged
-from world import CLUSTER, HSMS, World
+from support.command_run import hsmctl
+from support.status.timeline_world import event, logged
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import Conflict, Denied, ExitCode
 

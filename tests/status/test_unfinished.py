@@ -6,23 +6,25 @@ from datetime import timedelta
 from decimal import Decimal
 
 import pytest
-from command_run import hsmctl
-from drill_world import TEMPORARY, Crash, CrashingJournal, DrillWorld
-from operation_world import BEGUN, with_operation
-from schema_check import validate
-from service_world import BARE, ServiceWorld
-from world import ACCOUNT, CLUSTER, NOW, REGION, FakePlane, World, lab_context, three_hsms
+from support.command_run import hsmctl
+from support.integration.service_world import BARE, ServiceWorld
+from support.recovery.drill_world import TEMPORARY, Crash, CrashingJournal, DrillWorld
+from support.schema_check import validate
+from support.screens.operation_world import BEGUN, with_operation
+from support.world import ACCOUNT, CLUSTER, NOW, REGION, FakePlane, World, lab_context, three_hsms
 
 from hsmctl.base.errors import Unreachable
-from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.status.metrics import MetricsService
 from hsmctl.status.status import RegionReader
+from hsmctl.status.unfinished import UnfinishedWorkFinder
 
 RESUME = f"hsmctl operation resume {BEGUN}"
 
 
 def started(world, name=BEGUN, *, account=ACCOUNT, region=REGION):
-    steps = (Step(action=Action.CREATE_CLUSTER, says="create"),)
+    steps = (Step(action=ClusterAction.CREATE_CLUSTER, says="create"),)
     plan = Plan(title="create", region=region, account=account, made_at=NOW, cluster_id=None, steps=steps)
     world.journal.append("operation-started", {"operation": name, "plan": plan})
     return world
@@ -65,7 +67,7 @@ def test_an_operation_without_an_account_is_named_once_for_all_regions():
 def test_a_running_operation_is_not_interrupted_and_hides_no_other(tmp_path):
     world = started(started(World()), "later")
     with world.hsmctl(folder=tmp_path).operations.locks.hold(f"create-{REGION}"):
-        assert [each.about for each in world.hsmctl(folder=tmp_path).unfinished.read(60)] == [BEGUN]
+        assert [each.about for each in world.hsmctl(folder=tmp_path).use(UnfinishedWorkFinder).read(60)] == [BEGUN]
 
 
 def test_it_is_named_while_aws_does_not_answer():
@@ -88,13 +90,13 @@ def test_metrics_have_it_once_with_its_command(make, tmp_path):
 
 def test_probes_leave_out_only_what_a_cluster_shows():
     world = started(with_operation(World(), CLUSTER), "other")
-    assert [each.about for each in world.hsmctl().unfinished.beside_probes(60)] == ["other"]
+    assert [each.about for each in world.hsmctl().use(UnfinishedWorkFinder).beside_probes(60)] == ["other"]
 
 
 def test_an_exporter_for_probes_serves_it_among_its_own_metrics():
-    facade = started(World()).hsmctl()
-    region = RegionReader("", REGION, tuple, lambda: facade.unfinished.beside_probes(60))
-    service = MetricsService(clock=facade.clock, regions=(region,), environment="aws", seconds=60)
+    connection = started(World()).hsmctl()
+    region = RegionReader("", REGION, tuple, lambda: connection.use(UnfinishedWorkFinder).beside_probes(60))
+    service = MetricsService(clock=connection.clock, regions=(region,), environment="aws", seconds=60)
     service.collect()
     assert [each.name for each in service.unfinished_families()] == ["hsmctl_finding_level", "hsmctl_unfinished_work"]
 

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from world import World
+from support.world import World
 
-from hsmctl.app import Hsmctl
+from hsmctl.app.root import run
 from hsmctl.base.settings import Context
-from hsmctl.cli.root import run
+from hsmctl.connection import Connection
 
 _OURS = tempfile.mkdtemp(prefix="hsmctl-tests-")
 atexit.register(shutil.rmtree, _OURS, ignore_errors=True)
@@ -68,7 +68,7 @@ def hsmctl(
     stdout, stderr = (Screen(terminal=terminal, encoding=encoding) for _ in range(2))
     variables = {"HSMCTL_STATE_HOME": str(folder), "HSMCTL_CONFIG": str(folder / "config.toml"), **(environ or {})}
 
-    def connect(*_: object) -> Hsmctl:
+    def connect(*_: object) -> Connection:
         return world.hsmctl(context, folder=folder)
 
     with redirect_stdout(stdout), redirect_stderr(stderr):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from world import HSMS, World, aes
+from support.world import HSMS, World, aes
 
 
 def hostile() -> World:

@@ -12,7 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization as forms
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
-from scripted_terminal import PROMPT
+from support.host.scripted_terminal import PROMPT
 
 from hsmctl.key.io.jwk import write_jwk
 

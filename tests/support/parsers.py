@@ -13,27 +13,28 @@ from io import BytesIO
 from pathlib import Path
 from random import Random
 
-from parser_examples import SSH_OPTIONS
-from scripted_terminal import ScriptedTerminal
+from support.host.scripted_terminal import ScriptedTerminal
+from support.parser_examples import SSH_OPTIONS
 
 from hsmctl.agent.frame import LIMIT, Malformed, read_frame, write_frame
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import Secret
-from hsmctl.change.io import journal
 from hsmctl.change.rules.operation import operations
 from hsmctl.cluster.rules import audit_log
-from hsmctl.host.io import cli_answers, client_setup, known_hosts, ssh_certificate, ssh_config
-from hsmctl.host.io.cli_output import answer
+from hsmctl.host.io import cli_answers, client_setup, ssh_certificate, ssh_config
+from hsmctl.host.io import ssh_host_key as known_hosts
+from hsmctl.host.io.cli_answers import answer
 from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.rules.quorum import bundle_text, parse_bundle
 from hsmctl.key.io.jwk import parse_jwk
-from hsmctl.key.io.key_files import CryptographyFormats
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.lab_client import scenario
+from hsmctl.state.io import journal_file as journal
 from hsmctl.token.io.address import parse_address
-from hsmctl.token.io.agent_replies import parse_keys
-from hsmctl.token.io.ecdsa import CryptographyVerifier
+from hsmctl.token.io.agent_requests import parse_keys
+from hsmctl.token.io.ecdsa import SignatureVerifier
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import Uri
 
@@ -135,11 +136,11 @@ def _jwk(data: bytes) -> None:
 
 
 def _der(data: bytes) -> None:
-    formats = CryptographyFormats()
+    formats = KeyFormats()
     for kind in ("auto", "aes"):
         _result(formats.parse, data, kind, lambda: _SECRET)
     _result(formats.peer, data)
-    CryptographyVerifier().certify(data)
+    SignatureVerifier().certify(data)
     if raw := _result(formats.raw_signature, data):
         assert formats.der_signature(raw) == data
 

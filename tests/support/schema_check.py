@@ -5,7 +5,7 @@ from functools import cache
 
 from jsonschema import Draft202012Validator
 
-from hsmctl.cli.commands.help import SCHEMAS
+from hsmctl.app.commands.help import SCHEMAS
 
 
 def validate(document, name):

@@ -9,23 +9,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 from types import SimpleNamespace
 
-import certificates
-from backup_world import FakeBackups
-from fake_faults import FakeFaults
-from memory_account import FakeAccount
-from memory_aws import FakeAws, FakeEdits, FakeIdentity, FakePlane
-from memory_clients import MemoryClients, MemoryCluster, MemoryConsoles
-from memory_history import MemoryHistory
-from memory_initialization import MemoryCeremonies, WordCertificates
-from memory_lab import FakeLab
-from memory_recovery import MemoryRecovery
-from memory_tokens import FakeToken, FakeTokens
-from safety_check_data import FakeEstate, FakeGrounds
-from sample_cluster import (
+from support.aws.memory_aws import FakeAws, FakeEdits, FakeIdentity, FakePlane
+from support.cluster.backup_world import FakeBackups
+from support.cluster.safety_check_data import FakeCa, FakeEstate, FakeGrounds, FakeHolds, FakeKeyStores, FakeMetrics
+from support.host.memory_clients import MemoryClients, MemoryCluster, MemoryConsoles
+from support.initialization import certificates
+from support.initialization.memory_initialization import MemoryCeremonies, WordCertificates
+from support.lab.fake_faults import FakeFaults
+from support.lab.memory_lab import FakeLab
+from support.posture.memory_account import FakeAccount
+from support.recovery.memory_recovery import MemoryRecovery
+from support.sample_cluster import (
     ACCOUNT,
     CLUSTER,
     ENDPOINT,
@@ -39,18 +37,38 @@ from sample_cluster import (
     seed_keys,
     three_hsms,
 )
-from timeline_world import FakeAuditLog, FakeTrail
+from support.state.memory_history import MemoryHistory
+from support.status.timeline_world import FakeAuditLog, FakeTrail
+from support.token.memory_tokens import FakeToken, FakeTokens
 
-from hsmctl.app import Hsmctl
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings
-from hsmctl.change.io.journal import plain
-from hsmctl.lab_client.tools import LabServices
-from hsmctl.net.ports import NetworkReader
-from hsmctl.net.probe import ProbeService
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
+from hsmctl.cluster.io.customer_ca import FileCustomerCa
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.connection import Connection
+from hsmctl.initialization.io.ca_choice import lab_authority
+from hsmctl.initialization.io.hardware_identity import HardwareRoots
+from hsmctl.kms.io.keys import AwsKmsKeys
+from hsmctl.kms.io.network import AwsStoreNetwork
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.net.io.answer_cache import network_cache
+from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.io.probe import TlsProber
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkQuery
-from hsmctl.ports import Ports
+from hsmctl.posture.io.iam import AwsAccountAccess, iam_trail
+from hsmctl.posture.io.records import AwsAccountRecords
+from hsmctl.posture.io.vpc_settings import AwsVpcSettings
+from hsmctl.recovery.io.account import AwsRecoveryAccount
+from hsmctl.recovery.io.drill_hosts import HostDrillFiles
+from hsmctl.state.io.journal_file import plain
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.token.rules.key import (
     Key,
 )
@@ -166,7 +184,7 @@ _KMS_WITHOUT_KEYS = SimpleNamespace(
     keys=SimpleNamespace(ids=list, aliases=dict, describe=lambda name: None),
     network=SimpleNamespace(public_subnets=lambda cluster: (), group=lambda cluster: None),
 )
-"""tests/support/kms_world.py has a whole KMS."""
+"""tests/support/kms/kms_world.py has a whole KMS."""
 
 
 @lru_cache
@@ -198,9 +216,9 @@ class World:
         self.trail, self.audit = FakeTrail(), FakeAuditLog()
         self.recovery = MemoryRecovery()
         self.ceremonies = MemoryCeremonies()
-        self.network: NetworkReader = SilentNetwork()
-        self.probe: ProbeService | None = None
-        """Replaces the real service, if set."""
+        self.network: AwsNetwork = SilentNetwork()
+        self.prober = None
+        """Client hosts that also answer probes, if set."""
 
     def hsmctl(
         self,
@@ -208,39 +226,54 @@ class World:
         *,
         folder: Path = NO_FOLDER,
         ask: Callable[[str], Secret] = lambda _: Secret("correct horse"),
-    ) -> Hsmctl:
-        """The façade connected to this world, by default in the lab's context; `folder` is for locks."""
+    ) -> Connection:
+        """The connection connected to this world, by default in the lab's context; `folder` is for locks."""
         settings = Settings(context=context or lab_context(), state_folder=folder, lab_home=folder / "lab")
-        facade = Hsmctl(settings, ask)
-        vars(facade).update(ports=self.ports(facade), tokens=self.tokens)
-        vars(facade).update(lab=replace(facade.lab, faults=self.faults, connect=lambda: _tools(facade)))
-        vars(facade).update(safety_checks=self.estate.safety_checks(self.plane, self.clock))
-        if self.probe:
-            vars(facade).update(probe=self.probe)
-        return facade
+        connection = Connection(settings, ask)
+        self.stand_in(connection)
+        return connection
 
-    def ports(self, facade: Hsmctl) -> Ports:
-        """The real ports, most of them replaced by this world's; locks are real, in the folder of the settings."""
-        ports = Ports(facade.settings, facade.secret)
-        estate = self.estate.safety_checks(self.plane, self.clock)
-        vars(ports).update(clock=self.clock, journal=self.journal, aws=self.aws, history=self.history, lab=self.lab)
-        vars(ports).update(authority=FakeAuthority(), hardware=lambda _=(): FakeHardware())
-        vars(ports).update(consoles=self.consoles, clients=self.clients)
-        vars(ports).update(key_stores=estate.key_stores, metrics=estate.metrics)
-        vars(ports).update(customer_ca=estate.customer_ca, trail=self.trail, audit=self.audit)
-        vars(ports).update(edits=FakeEdits(self.plane), placement=FakeGrounds(), backups=FakeBackups(self.plane))
-        vars(ports).update(account_access=self.account, account_records=self.account)
-        vars(ports).update(vpc_settings=self.account, iam_trail=self.trail)
-        vars(ports).update(recovery_account=self.recovery, drill_hosts=self.recovery)
-        vars(ports).update(certificate_checker=WordCertificates(), ceremonies=self.ceremonies)
-        vars(ports).update(network=self.network, network_cache=NoCache())
-        vars(ports).update(kms=_KMS_WITHOUT_KEYS)
-        return ports
+    def stand_in(self, connection: Connection) -> None:
+        """Put this world in the place of the connection's outside; locks are real, in the folder of the settings."""
+        connection.clock, connection.aws, connection.tokens = self.clock, self.aws, self.tokens
+        connection.consoles, connection.clients = self.consoles, self.clients
+        connection.journal, connection.history, connection.initializations = self.journal, self.history, self.ceremonies
+        connection.holds = FakeHolds(self.estate)
+        connection.lab_connection = lambda: connection
+        self.estate.now = self.clock.now
+        connection.outside |= {
+            LabProgram: FakeLabProgram(self.lab, self.faults),
+            lab_authority: FakeAuthority(),
+            HardwareRoots: SimpleNamespace(verifier=lambda _: FakeHardware()),
+            CertificateChecker: WordCertificates(),
+            FileCustomerCa: FakeCa(self.estate),
+            AwsKeyStores: FakeKeyStores(self.estate),
+            AwsMetrics: FakeMetrics(self.estate),
+            AwsCloudTrail: self.trail,
+            iam_trail: self.trail,
+            AwsAuditLog: self.audit,
+            AwsClusterEdits: FakeEdits(self.plane),
+            AwsClusterPlacement: FakeGrounds(),
+            AwsBackups: FakeBackups(self.plane),
+            **dict.fromkeys((AwsAccountAccess, AwsAccountRecords, AwsVpcSettings), self.account),
+            **dict.fromkeys((AwsRecoveryAccount, HostDrillFiles), self.recovery),
+            AwsNetwork: self.network,
+            network_cache: NoCache(),
+            AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
+            AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,
+        }
+        if self.prober:
+            connection.hosts = connection.outside[TlsProber] = self.prober
 
 
-def hsmctl(world: World | None = None, context: Context | None = None, folder: Path | None = None) -> Hsmctl:
-    """The façade connected to a world, by default a healthy one."""
+def hsmctl(world: World | None = None, context: Context | None = None, folder: Path | None = None) -> Connection:
+    """The connection connected to a world, by default a healthy one."""
     return (world or World()).hsmctl(context, folder=folder or NO_FOLDER)
+
+
+def aws_context() -> Context:
+    """A context of the same account in AWS, where changes take their time."""
+    return replace(lab_context(), name="prod", kind=ContextKind.AWS, endpoint_url=None)
 
 
 def lab_context() -> Context:
@@ -256,11 +289,31 @@ def lab_context() -> Context:
     )
 
 
-def _tools(facade: Hsmctl) -> LabServices:
-    return LabServices(
-        cluster=facade.cluster,
-        ceremony=facade.ceremony,
-        tokens=facade.tokens,
-        login=facade.login,
-        replicas=facade.replicas,
-    )
+def connected(outside=(), context: Context | None = None, folder: Path = NO_FOLDER, **parts) -> Connection:
+    """A connection to a healthy world, with these adapters and parts, such as `clock` or `tokens`, in its place."""
+    connection = hsmctl(context=context, folder=folder)
+    connection.outside.update(outside)
+    for name, part in parts.items():
+        setattr(connection, name, part)
+    return connection
+
+
+def with_clients(client, **parts) -> Connection:
+    """A connection whose AWS clients come from `client(service, region)`, for the tests of adapters."""
+    made = cache(lambda service, region=None: client(service, region or REGION))
+    aws = SimpleNamespace(plane=FakePlane(), identity=FakeAws(FakePlane()).identity, client=made, changing_client=made)
+    aws.changing = lambda: made("cloudhsmv2")
+    return connected(aws=aws, **parts)
+
+
+class FakeLabProgram:
+    """Stands in for LabProgram: a lab and its faults."""
+
+    def __init__(self, lab: FakeLab, faults: FakeFaults) -> None:
+        self._lab, self._faults = lab, faults
+
+    def __getattr__(self, name: str):
+        return getattr(self._lab if name in _LAB_CONTROL else self._faults, name)
+
+
+_LAB_CONTROL = ("start", "status", "stop", "reset", "logs", "equip", "activate", "seed", "clone_for")

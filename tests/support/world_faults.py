@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from connectivity import scenario
-from memory_aws import CREATION_FAILED
-from network_world import REGION, SnapshotNetwork
-from world import CLUSTER, HSMS, NOW, World, customer_ca, hsm, three_hsms
+from support.aws.memory_aws import CREATION_FAILED
+from support.net.connectivity import scenario
+from support.net.network_world import REGION, SnapshotNetwork
+from support.world import CLUSTER, HSMS, NOW, World, customer_ca, hsm, three_hsms
 
 from hsmctl.aws.cluster import Certificates, Hsm, HsmState
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from command_run import Ran, hsmctl
-from world import HSMS, World, aes
+from support.command_run import Ran, hsmctl
+from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.change.io.lock import FileLocks
+from hsmctl.state.io.lock_files import FileLocks
 from hsmctl.sync.canary import LABEL
 
 Fly = Callable[..., Ran]
@@ -96,7 +96,7 @@ def test_ctrl_c_leaves_no_canary(fly: Fly) -> None:
         raise KeyboardInterrupt
 
     world.tokens.replicate = False
-    vars(world.clock)["sleep"] = interrupted
+    world.clock.sleep = interrupted
     ran = fly(world)
     assert ran.code == ExitCode.INTERRUPTED
     assert seen == [1]
@@ -112,7 +112,7 @@ def test_one_that_cannot_be_destroyed_is_told_and_owed(fly: Fly) -> None:
         world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "it is gone")
 
     world.tokens.replicate = False
-    vars(world.clock)["sleep"] = dies
+    world.clock.sleep = dies
     ran = fly(world, "--deadline", "1s", "-o", "json")
     data = ran.document["data"]
     assert len(data["left"]) == 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
-from readings import key, reading, unreadable
+from support.sync.readings import key, reading, unreadable
 
 from hsmctl.sync.rules.changes import SyncChange, SyncChangeKind, changes
 from hsmctl.sync.rules.comparison import compare

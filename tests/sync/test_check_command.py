@@ -8,8 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import hsmctl
-from world import ACCOUNT, HSMS, FakePlane, World, aes, seed_keys, three_hsms
+from support.command_run import hsmctl
+from support.world import ACCOUNT, HSMS, FakePlane, World, aes, seed_keys, three_hsms
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, Unreachable

@@ -8,9 +8,9 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from command_run import Ran, hsmctl
-from memory_clients import HangingConsoles
-from world import CLUSTER, HSMS, NOW, World, lab_context
+from support.command_run import Ran, hsmctl
+from support.host.memory_clients import HangingConsoles
+from support.world import CLUSTER, HSMS, NOW, World, lab_context
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Unreachable

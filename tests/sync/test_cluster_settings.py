@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from readings import key, reading
+from support.sync.readings import key, reading
 
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState
 from hsmctl.base.evidence import Grade

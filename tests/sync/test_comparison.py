@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from readings import NOW, answer, key, reading, silence, unreadable
+from support.sync.readings import NOW, answer, key, reading, silence, unreadable
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.sync.rules.compared_key import Cell
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.comparison import SyncVerdict, compare
 from hsmctl.token.rules.key import Key, MaterialKind
 from hsmctl.token.rules.replica import Inventory, Reading, Replica

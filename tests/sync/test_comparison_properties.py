@@ -6,9 +6,10 @@ from random import Random
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from readings import answer, key, reading, silence, unreadable
+from support.sync.readings import answer, key, reading, silence, unreadable
 
-from hsmctl.sync.rules.compared_key import ACCUSED, Cell
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ERRORS
 from hsmctl.sync.rules.comparison import compare
 from hsmctl.token.rules.key import Identity, Key, MaterialKind, ProofKind
 from hsmctl.token.rules.replica import Reading
@@ -84,7 +85,7 @@ def test_what_is_wrong_is_what_a_naive_reading_finds(held: list[list[Key] | None
     report = compare(read(held))
 
     for row in report.rows:
-        said = [str(cell) if cell in ACCUSED or cell is Cell.UNREADABLE else "fine" for cell in row.cells]
+        said = [str(cell) if cell in ERRORS or cell is Cell.UNREADABLE else "fine" for cell in row.cells]
         assert said == naive(row.identity, held)
     assert {row.identity for row in report.rows} == {one.identity for keys in held if keys for one in keys}
 

@@ -8,10 +8,11 @@ import stat
 from datetime import timedelta
 from pathlib import Path
 
-from command_run import hsmctl
-from world import ACCOUNT, CLUSTER, HSMS, World, aes, seed_keys
+from support.command_run import hsmctl
+from support.world import ACCOUNT, CLUSTER, HSMS, World, aes, seed_keys
 
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.comparison import Report, SyncVerdict
 from hsmctl.sync.rules.confirmation import GRACE
 
@@ -47,10 +48,10 @@ def test_a_history_that_cannot_be_written_changes_no_verdict() -> None:
 
 
 def report(world: World, grace: timedelta) -> Report:
-    facade = world.hsmctl()
-    service = facade.sync
-    object.__setattr__(service, "grace", grace)
-    return service.check(facade.replicas(facade.cluster.only(None)), seconds=10)
+    connection = world.hsmctl()
+    service = connection.use(ReplicaChecks)
+    service.grace = grace
+    return service.check(connection.replicas(connection.account.only(None)), seconds=10)
 
 
 def test_a_key_that_was_seen_to_appear_is_healing_within_the_grace_and_missing_after_it() -> None:

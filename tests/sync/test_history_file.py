@@ -10,15 +10,14 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
-from memory_history import MemoryHistory
-from readings import NOW, key, reading, unreadable
+from support.state.memory_history import MemoryHistory
+from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.sync.io.history import MEMORY, VERSION, SqliteHistory
-from hsmctl.sync.ports import History
+from hsmctl.state.io.history_file import MEMORY, VERSION, History, SqliteHistory
+from hsmctl.state.rules.past_check import KnownProblem, PastCheck
 from hsmctl.sync.rules.comparison import compare
-from hsmctl.sync.rules.history import PastCheck, past
-from hsmctl.sync.rules.known_problems import KnownProblem
+from hsmctl.sync.rules.history import past
 from hsmctl.token.rules.replica import Reading
 
 FIXTURES = Path(__file__).parents[1] / "data" / "history"

@@ -6,10 +6,11 @@ from datetime import timedelta
 
 from hypothesis import given
 from hypothesis import strategies as st
-from readings import NOW, key, reading, unreadable
+from support.sync.readings import NOW, key, reading, unreadable
 
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.comparison import compare
-from hsmctl.sync.rules.history import PastCheck, past, scope, summary
+from hsmctl.sync.rules.history import past, scope, summary
 from hsmctl.token.rules.replica import Reading
 
 GOOD = (reading("a", key("x"), key("y")), reading("b", key("x"), key("y")))

@@ -4,11 +4,10 @@ from dataclasses import replace
 
 from hypothesis import given
 from hypothesis import strategies as st
-from readings import answer, key, reading, silence, unreadable
+from support.sync.readings import answer, key, reading, silence, unreadable
 
 from hsmctl.sync.rules.compared_key import order, row, with_renamed
-from hsmctl.sync.rules.comparison import compare
-from hsmctl.sync.rules.key_matching import holdings_of
+from hsmctl.sync.rules.comparison import compare, holdings_of
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 KEYS = st.lists(

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from readings import NOW, key, reading, unreadable
+from support.sync.readings import NOW, key, reading, unreadable
 
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.baseline import baseline, since
-from hsmctl.sync.rules.compared_key import Cell
 from hsmctl.sync.rules.comparison import SyncVerdict, compare
 from hsmctl.sync.rules.confirmation import with_new_keys
 from hsmctl.sync.rules.remarks import RemarkKind, mismatched, remarks, scarce

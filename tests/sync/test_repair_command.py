@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_run import Ran, hsmctl
-from world import CLUSTER, World
+from support.command_run import Ran, hsmctl
+from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey

@@ -6,15 +6,15 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-import world
-from world import HSMS, aes, seed_keys
+from support import world
+from support.world import HSMS, aes, seed_keys
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import HsmctlError, Unreachable
-from hsmctl.sync.confirmed_check import MAX_READS
-from hsmctl.sync.rules.compared_key import Cell
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.replica_check import MAX_READS, ReplicaChecks
 from hsmctl.sync.rules.comparison import Report, SyncVerdict
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, Proof, ProofKind
 from hsmctl.token.rules.replica import Replica
 
@@ -50,9 +50,11 @@ def check(story: Story, *, deep: bool = False) -> tuple[Report, list[str]]:
     """Run a check; returns the report and the names of the replicas that were opened."""
     here = world.World()
     tokens = here.tokens = Telling(story)
-    facade = here.hsmctl()
-    nonce = facade.sync.nonce() if deep else None
-    report = facade.sync.check(facade.replicas(facade.cluster.only(None)), seconds=10, nonce=nonce)
+    connection = here.hsmctl()
+    nonce = connection.use(ReplicaChecks).nonce() if deep else None
+    report = connection.use(ReplicaChecks).check(
+        connection.replicas(connection.account.only(None)), seconds=10, nonce=nonce
+    )
     return report, tokens.opened
 
 
@@ -111,8 +113,10 @@ def test_a_replica_that_dies_before_it_is_read_again_is_unreadable_and_misses_no
 def test_a_key_is_used_once_though_its_replica_is_read_again() -> None:
     here = world.World()
     here.tokens.answers[HSMS[1], "db-kek-002"] = Proof(ProofKind.DIGEST, b"of a twin", "encrypt")
-    facade = here.hsmctl()
-    report = facade.sync.check(facade.replicas(facade.cluster.only(None)), seconds=10, nonce=facade.sync.nonce())
+    connection = here.hsmctl()
+    report = connection.use(ReplicaChecks).check(
+        connection.replicas(connection.account.only(None)), seconds=10, nonce=connection.use(ReplicaChecks).nonce()
+    )
 
     assert [str(row.identity) for row in report.differences] == ["db-kek-002"]
     assert report.reads > len(HSMS)
@@ -122,10 +126,10 @@ def test_a_key_is_used_once_though_its_replica_is_read_again() -> None:
 def test_the_others_are_judged_in_time_though_one_replica_never_answers() -> None:
     here = world.World()
     tokens = here.tokens = Telling({HSMS[0]: [], HSMS[1]: [seed_keys()[1:]]})
-    facade = here.hsmctl()
-    clock = vars(facade)["clock"] = SystemClock()
+    connection = here.hsmctl()
+    clock = connection.clock = SystemClock()
     began = clock.monotonic()
-    report = facade.sync.check(facade.replicas(facade.cluster.only(None)), seconds=1.5)
+    report = connection.use(ReplicaChecks).check(connection.replicas(connection.account.only(None)), seconds=1.5)
     took = clock.monotonic() - began
     tokens.stuck.set()
 

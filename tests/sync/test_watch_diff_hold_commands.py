@@ -6,8 +6,8 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
-from command_run import hsmctl
-from world import CLUSTER, HSMS, FakeClock, World, aes, three_hsms
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, FakeClock, World, aes, three_hsms
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from softhsm_token import make_token
-from token_world import ModuleWorld, NodeWorld, ProxyWorld, World
+from support.token.softhsm_token import make_token
+from support.token.token_world import ModuleWorld, NodeWorld, ProxyWorld, World
 
 from hsmctl.base.errors import DeviceError
-from hsmctl.token.ports import Value
+from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.mechanism import Mechanism
 
 HMAC = Mechanism(name="SHA256_HMAC")

@@ -11,15 +11,15 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from softhsm_token import PASSWORD, USER, make_token
-from tls_files import Authority
-from token_world import LOGIN, NOW, PATIENCE, FixedClock, ModuleWorld, NodeWorld, World, module_replica
+from support.net.tls_files import Authority
+from support.token.softhsm_token import PASSWORD, USER, make_token
+from support.token.token_world import LOGIN, NOW, PATIENCE, FixedClock, ModuleWorld, NodeWorld, World, module_replica
 
 from hsmctl.agent.frame import PROTOCOL
 from hsmctl.base.errors import Denied, DeviceError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.token.io.agent_tokens import AgentTokens
-from hsmctl.token.ports import Login, Token
+from hsmctl.token.io.agent_tokens import Token, Tokens
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind, KeySpec, MaterialKind, ObjectClass, ProofKind
 from hsmctl.token.rules.replica import Inventory, Replica
 
@@ -195,7 +195,7 @@ class TestModule(TokensContract):
                 assert token.inventory().keys == ()
 
     def test_a_module_that_cannot_be_loaded_is_named_in_the_error(self, folder: Path) -> None:
-        tokens = AgentTokens(FixedClock(), folder / "locks")
+        tokens = Tokens(FixedClock(), folder / "locks")
         replica = Replica(name="hsm-1", address="module:/nowhere/p11.so")
         with (
             pytest.raises(Unreachable, match=r"cannot load /nowhere/p11\.so"),
@@ -204,7 +204,7 @@ class TestModule(TokensContract):
             pass
 
     def test_a_missing_token_is_named_in_the_error(self, folder: Path) -> None:
-        tokens = AgentTokens(FixedClock(), folder / "locks")
+        tokens = Tokens(FixedClock(), folder / "locks")
         with (
             pytest.raises(DeviceError, match="no initialized tokens match label a b"),
             tokens.open(module_replica("token=a%20b"), LOGIN, time.monotonic() + PATIENCE),
@@ -212,7 +212,7 @@ class TestModule(TokensContract):
             pass
 
     def test_a_pin_can_be_used_without_a_user(self, folder: Path) -> None:
-        tokens = AgentTokens(FixedClock(), folder / "locks")
+        tokens = Tokens(FixedClock(), folder / "locks")
         plain = Login("", Secret(f"{USER}:{PASSWORD}"))
         with tokens.open(module_replica(), plain, time.monotonic() + PATIENCE) as token:
             assert token.inventory().user == ""
@@ -221,7 +221,7 @@ class TestModule(TokensContract):
         "address", ["", "ssh:host", "tls:host", "tls:host:port", "module:/x?pin=1", "module:/x?slot=a"]
     )
     def test_an_invalid_address_is_a_usage_error(self, folder: Path, address: str) -> None:
-        tokens = AgentTokens(FixedClock(), folder)
+        tokens = Tokens(FixedClock(), folder)
         with (
             pytest.raises(UsageError),
             tokens.open(Replica(name="hsm-1", address=address), LOGIN, time.monotonic() + PATIENCE),
@@ -263,7 +263,7 @@ class TestNode(TokensContract):
 
     def test_without_a_ca_certificate_no_hsm_is_trusted(self, folder: Path) -> None:
         for authority in (None, folder / "missing.pem"):
-            tokens = AgentTokens(FixedClock(), folder, authority)
+            tokens = Tokens(FixedClock(), folder, authority)
             with (
                 pytest.raises(UsageError, match="no CA certificate of the cluster"),
                 tokens.open(Replica(name="hsm-1", address="tls:127.0.0.1:1"), LOGIN, time.monotonic() + PATIENCE),
@@ -273,6 +273,6 @@ class TestNode(TokensContract):
     def test_a_closed_port_is_unreachable(self, world: NodeWorld) -> None:
         replica = world.replica()
         world.end()
-        tokens = AgentTokens(FixedClock(), world.folder, world.authority.path)
+        tokens = Tokens(FixedClock(), world.folder, world.authority.path)
         with pytest.raises(Unreachable, match="refused"), tokens.open(replica, LOGIN, time.monotonic() + PATIENCE):
             pass

@@ -5,16 +5,16 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 import pytest
-from certificates import Issuer, root
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, decode_dss_signature
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from support.initialization.certificates import Issuer, root
 
-from hsmctl.token.io.ecdsa import CryptographyVerifier
+from hsmctl.token.io.ecdsa import SignatureVerifier
 from hsmctl.token.rules.proof import Certified
 
-VERIFIER = CryptographyVerifier()
+VERIFIER = SignatureVerifier()
 DIGEST = bytes(range(32))
 NOW = datetime(2026, 11, 23, tzinfo=UTC)
 CURVES: dict[str, ec.EllipticCurve] = {

@@ -15,22 +15,22 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from full_disk import full_disk
-from softhsm_token import PASSWORD, USER, make_token
-from token_world import FixedClock, ModuleWorld, module_replica
-from world import CLUSTER, FakeClock
+from support.full_disk import full_disk
+from support.token.softhsm_token import PASSWORD, USER, make_token
+from support.token.token_world import FixedClock, ModuleWorld, module_replica
+from support.world import CLUSTER, FakeClock
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused, Unreachable
 from hsmctl.base.secret import Secret
-from hsmctl.token.io.agent_tokens import AgentTokens
+from hsmctl.token.io.agent_tokens import Tokens
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
 PIN = "open sesame"
 LOGIN = Login("ops_cu", Secret(PIN))
-ONE, TWO = (Replica(name=name, realm=CLUSTER) for name in ("hsm-1", "hsm-2"))
+ONE, TWO = (Replica(name=name, cluster_id=CLUSTER) for name in ("hsm-1", "hsm-2"))
 PATIENCE = 20.0
 
 TEN = """
@@ -40,7 +40,7 @@ from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.base.clock import SystemClock
 from hsmctl.token.rules.replica import Replica
 from hsmctl.base.errors import Denied, PinRefused
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.base.secret import Secret
 
 folder = Path(sys.argv[1])
@@ -48,7 +48,7 @@ folder = Path(sys.argv[1])
 def try_once(name):
     gate = FileBreaker(folder, SystemClock()).gate
     try:
-        with gate(Replica(name=name, realm="cluster-x"), Login("ops_cu", Secret("wrong")), time.monotonic() + 20):
+        with gate(Replica(name=name, cluster_id="cluster-x"), Login("ops_cu", Secret("wrong")), time.monotonic() + 20):
             with (folder / "attempts").open("a") as log:
                 log.write(f"{name}\\n")
             raise PinRefused(name)
@@ -181,7 +181,7 @@ def test_logins_run_in_parallel_after_the_first_is_accepted(tmp_path: Path) -> N
     began: list[str] = []
 
     def log_in(name: str) -> list[str]:
-        with guard.gate(Replica(name=name, realm=CLUSTER), LOGIN, time.monotonic() + PATIENCE):
+        with guard.gate(Replica(name=name, cluster_id=CLUSTER), LOGIN, time.monotonic() + PATIENCE):
             began.append(name)
             seen = list(began)
             if len(seen) > 1:
@@ -221,9 +221,9 @@ def attempts(folder: Path, login: Login, monkeypatch: pytest.MonkeyPatch) -> Cal
     """Open a SoftHSM token through the breaker; return the number of logins so far."""
     monkeypatch.setenv("PEER_LOGINS", str(folder / "logins"))
     world = ModuleWorld(folder)
-    peer = str(Path(__file__).parents[1] / "support" / "agent_peer.py")
+    peer = str(Path(__file__).parents[1] / "support" / "token" / "agent_peer.py")
     guard = FileBreaker(folder, FixedClock())
-    tokens = AgentTokens(
+    tokens = Tokens(
         SystemClock(), folder / "locks", gate=guard.gate, command=(sys.executable, peer, "honest"), grace=0.2
     )
 
@@ -239,9 +239,9 @@ def test_a_user_in_the_configuration_of_a_softhsm_token_does_no_harm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SOFTHSM2_CONF", str(make_token(tmp_path / "softhsm")))
-    softhsm = replace(module_replica(), realm="")
+    softhsm = replace(module_replica(), cluster_id="")
     login = Login("ops_check", Secret(f"{USER}:{PASSWORD}"))
-    with AgentTokens(SystemClock(), tmp_path / "locks").open(softhsm, login, time.monotonic() + PATIENCE) as token:
+    with Tokens(SystemClock(), tmp_path / "locks").open(softhsm, login, time.monotonic() + PATIENCE) as token:
         assert token.inventory().keys == ()
 
 

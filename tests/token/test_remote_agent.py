@@ -10,9 +10,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 import pytest
-from softhsm_token import LABEL, MODULE, PASSWORD, USER, make_token
-from sshd import Sshd, prepared, running
-from token_world import NOW, FixedClock
+from support.host.sshd import Sshd, prepared, running
+from support.token.softhsm_token import LABEL, MODULE, PASSWORD, USER, make_token
+from support.token.token_world import NOW, FixedClock
 
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Ok
@@ -21,9 +21,9 @@ from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.sync.rules.comparison import SyncVerdict, compare
-from hsmctl.token.io.agent_tokens import AgentTokens
+from hsmctl.token.io.agent_tokens import Tokens
 from hsmctl.token.io.remote_agent import COMMAND
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -51,7 +51,7 @@ class Site:
             assert isinstance(host, SshHost)
             return host
 
-        self.tokens = AgentTokens(FixedClock(), folder / "locks", hosts=connect)
+        self.tokens = Tokens(FixedClock(), folder / "locks", hosts=connect)
 
     def replica(self, place: int, *, hosted: bool = True, module: str = MODULE) -> Replica:
         configuration = quote(f"SOFTHSM2_CONF={self.configurations[place]}", safe="")

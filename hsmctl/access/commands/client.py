@@ -7,19 +7,20 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.access.client_setup_steps import CertificatePaths
+from hsmctl.access.client_setup import CertificatePaths, ClientSetups
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.evidence import Failed
+from hsmctl.base.findings import FindingLevel as Worth
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Noun, Seconds, verb
+from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.host.rules.client_level import ClientLevel as Worth
 from hsmctl.sync.commands.last_check import exchange_findings
 
 _MARKS = {"ok": Mark.REPORTED, "warn": Mark.ATTENTION, "bad": Mark.BAD, "unknown": Mark.UNREADABLE}
@@ -66,28 +67,30 @@ class ClientCheck:
 @verb("list", "hsmctl -c prod client list", "hsmctl --lab client list -o json")
 def list_clients(session: Session) -> int:
     """List the client hosts of the context."""
-    return session.show(LIST, tuple(map(_host, session.hsmctl.context.clients)))
+    return session.show(LIST, tuple(map(_host, session.connection.context.clients)))
 
 
 @verb(
     "check", "hsmctl --lab client check", "hsmctl -c prod client check app1 app2 --timeout 30s -o nagios", checks=True
 )
-@click.argument("hosts", nargs=-1)
-@click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
-@click.option("--deadline", type=Seconds(), default="20s", show_default=True, help="Time limit.")
+@click.argument("hosts", type=Completed("client"), nargs=-1)
+@click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+)
+@timeout_option("20s")
 def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadline: float) -> int:
     """Check the CloudHSM client on client hosts: addresses, CA, availability check, retry mode, file modes.
 
     Each component of SDK 5 has its own configuration, so each one is checked. Exit 1 if one of them is wrong, 6 if a
     host could not be read.
     """
-    facade = session.hsmctl
+    connection = session.connection
     session.check_account(cluster)
-    found = facade.cluster.only(cluster)
+    found = connection.account.only(cluster)
     rows: list[FindingRow] = []
     seen: dict[str, list[str]] = {}
-    names = hosts or facade.client.clients.names()
-    for name, outcome in facade.client.check(found, names, seconds=max(1.0, deadline - session.lived())):
+    names = hosts or connection.clients.names()
+    for name, outcome in connection.use(ClientSetups).check(found, names, seconds=max(1.0, deadline - session.age())):
         if not isinstance(outcome, Failed):
             seen[f"client {name}"] = [f"client {name}: {one.says}" for one in outcome.value if one.level is Worth.BAD]
         rows += [_silent(name, outcome)] if isinstance(outcome, Failed) else map(_row, outcome.value)
@@ -107,10 +110,12 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     "hsmctl -c prod client configure app1 --dry-run",
     "hsmctl -c prod client configure app1 --client-cert /etc/hsm/app1.crt --client-key /etc/hsm/app1.key",
 )
-@click.argument("host")
+@click.argument("host", type=Completed("client"))
 @click.option("--client-cert", metavar="PATH", help="Client certificate: a path on that host.")
 @click.option("--client-key", metavar="PATH", help="Its private key, without a passphrase: a path on that host.")
-@click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
+@click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+)
 @changes
 def configure(
     session: Session,
@@ -125,39 +130,53 @@ def configure(
     This runs the configure tool of each installed component. --client-cert and --client-key also set the client
     certificate for mutual TLS; set it before mTLS is enforced.
     """
-    facade = session.hsmctl
+    connection = session.connection
     pair = _pair(client_cert, client_key)
-    return run_change(session, options, lambda: facade.client.plan_configure(facade.cluster.only(cluster), host, pair))
+    return run_change(
+        session,
+        options,
+        lambda: connection.use(ClientSetups).plan_configure(connection.account.only(cluster), host, pair),
+    )
 
 
 @verb("fix", "hsmctl -c prod client fix app1 --dry-run", "hsmctl -c prod client fix app1 --ca customerCA.crt")
-@click.argument("host")
+@click.argument("host", type=Completed("client"))
 @click.option("--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context.")
-@click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
+@click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+)
 @changes
 def fix(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
     """Fix what `client check` reports on a host: addresses, CA file, retry mode, file modes.
 
     The availability check stays as it is, because it may be off on purpose. The clock is not changed either.
     """
-    facade = session.hsmctl
-    return run_change(session, options, lambda: facade.client.plan_fix(facade.cluster.only(cluster), host, ca))
+    connection = session.connection
+    return run_change(
+        session, options, lambda: connection.use(ClientSetups).plan_fix(connection.account.only(cluster), host, ca)
+    )
 
 
 @verb(
     "install-ca", "hsmctl -c prod client install-ca app1", "hsmctl -c prod client install-ca app1 --ca customerCA.crt"
 )
-@click.argument("host")
+@click.argument("host", type=Completed("client"))
 @click.option("--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context.")
-@click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
+@click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+)
 @changes
 def install_ca(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
     """Install the customer CA on a host, at the path that its client configuration names.
 
     Refused if it is not the CA of the cluster.
     """
-    facade = session.hsmctl
-    return run_change(session, options, lambda: facade.client.plan_install_ca(facade.cluster.only(cluster), host, ca))
+    connection = session.connection
+    return run_change(
+        session,
+        options,
+        lambda: connection.use(ClientSetups).plan_install_ca(connection.account.only(cluster), host, ca),
+    )
 
 
 noun = Noun("client", "Check and configure client hosts.", list_clients, check, configure, install_ca, fix)

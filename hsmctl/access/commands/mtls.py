@@ -8,6 +8,7 @@ from datetime import datetime
 
 import click
 
+from hsmctl.access.mtls import MutualTls
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
@@ -15,6 +16,7 @@ from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -60,18 +62,20 @@ class MtlsStatus:
 
 
 @verb("status", "hsmctl --lab mtls status", "hsmctl -c prod mtls status cluster-a2b3c4d5e6f -o json")
-@click.argument("cluster", required=False)
-@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 @time_limited("3m")
 def status(session: Session, cluster: str | None, client: str | None) -> int:
     """Show the trust anchors with coverage and expiry, and which client hosts present a certificate.
 
     No login is needed, so it cannot show whether mTLS is enforced. Exit 1 if an HSM lacks an anchor.
     """
-    facade = session.hsmctl
-    found = _document(facade.mtls.state(facade.cluster.only(cluster), client))
+    connection = session.connection
+    found = _document(connection.use(MutualTls).state(connection.account.only(cluster), client))
     code = ExitCode.NO if any(row.coverage != FULL for row in found.anchors) else ExitCode.OK
-    return session.show(STATUS, found, region=facade.aws.plane.region, code=code)
+    return session.show(STATUS, found, region=connection.aws.plane.region, code=code)
 
 
 @verb("register", "hsmctl -c prod mtls register clients-ca.pem")
@@ -86,7 +90,7 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
-        return session.hsmctl.mtls.plan_register(cluster, access, file)
+        return session.connection.use(MutualTls).plan_register(cluster, access, file)
 
     return run_change(session, options, plan)
 
@@ -100,7 +104,7 @@ def deregister(session: Session, reference: str, reach: AdminOptions, options: C
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
-        return session.hsmctl.mtls.plan_deregister(cluster, access, reference)
+        return session.connection.use(MutualTls).plan_deregister(cluster, access, reference)
 
     return run_change(session, options, plan)
 
@@ -122,7 +126,7 @@ def enforce(session: Session, allow_sources: str, reach: AdminOptions, options: 
     def plan() -> Plan:
         cluster, access = reach.found(session)
         sources = _sources(session, cluster.cluster_id).waived_by(allow_sources)
-        return session.hsmctl.mtls.plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
+        return session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
 
     return run_change(session, options, plan)
 
@@ -138,7 +142,7 @@ def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> in
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
-        return session.hsmctl.mtls.plan_enforce(
+        return session.connection.use(MutualTls).plan_enforce(
             cluster, access, MtlsEnforcement.NONE, Precondition(what="", holds=True)
         )
 
@@ -154,7 +158,7 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
         what="only registered clients can reach the HSMs",
         holds=False,
         grade=Grade.INFERRED,
-        way_out="hsmctl net exposure lists the sources; register them as clients, or add --allow-sources REASON",
+        fix="hsmctl net exposure lists the sources; register them as clients, or add --allow-sources REASON",
         waiver="--allow-sources",
     )
     try:

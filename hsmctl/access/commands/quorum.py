@@ -8,13 +8,15 @@ from datetime import datetime
 
 import click
 
-from hsmctl.access.quorum import QuorumState
+from hsmctl.access.approval_signing import ApprovalSigner
+from hsmctl.access.quorum import Quorums, QuorumState
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -87,8 +89,10 @@ class SignedBundle:
 
 
 @verb("status", "hsmctl --lab quorum status", "hsmctl -c prod quorum status cluster-a2b3c4d5e6f -o json")
-@click.argument("cluster", required=False)
-@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 @time_limited("60s")
 def status(session: Session, cluster: str | None, client: str | None) -> int:
     """Show the approvals needed for each service, the approvers and the open tokens, without a login.
@@ -96,11 +100,11 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     Exit 1 if fewer than M + 1 approvers are registered, because then the loss of one blocks every change, or if the
     HSMs disagree about a value.
     """
-    facade = session.hsmctl
-    found = _document(facade.quorum.state(facade.cluster.only(cluster), client))
+    connection = session.connection
+    found = _document(connection.use(Quorums).state(connection.account.only(cluster), client))
     wrong = found.approvers < found.needed or None in found.values.values()
     code = ExitCode.NO if wrong else ExitCode.OK
-    return session.show(STATUS, found, region=facade.aws.plane.region, code=code)
+    return session.show(STATUS, found, region=connection.aws.plane.region, code=code)
 
 
 @verb("register", "hsmctl -c prod quorum register alice --key alice.pem")
@@ -113,7 +117,7 @@ def register(session: Session, name: str, key: str, reach: AdminOptions, options
 
     def plan() -> Plan:
         cluster, access = replace(reach, admin=check_name(name)).found(session)
-        return session.hsmctl.quorum.plan_register(cluster, access, key)
+        return session.connection.use(Quorums).plan_register(cluster, access, key)
 
     return run_change(session, options, plan)
 
@@ -131,7 +135,7 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
-        return session.hsmctl.quorum.plan_set(cluster, access, QuorumTopic(service), value)
+        return session.connection.use(Quorums).plan_set(cluster, access, QuorumTopic(service), value)
 
     return run_change(session, options, plan)
 
@@ -148,15 +152,21 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
 @passphrase_file_option
 def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) -> int:
     """Approve the request in a bundle by signing it. This works off-line; the request is printed first."""
-    signing = session.hsmctl.signing if key.startswith(SCHEME) else session.unbound.signing
+    signing = (
+        session.connection.use(ApprovalSigner)
+        if key.startswith(SCHEME)
+        else session.without_context.use(ApprovalSigner)
+    )
     asked = signing.read(bundle)
     session.out.say(f"request of {asked.asked_by} on {asked.cluster_id}: {asked.says}")
     return session.show_local(SIGN, _signed(signing.sign(bundle, user, key, replaced=replaced)))
 
 
 @verb("token", "hsmctl -c prod quorum token", "hsmctl -c prod user create bob --role admin --bundle approve-bob.json")
-@click.argument("cluster", required=False)
-@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 @time_limited("60s")
 def list_tokens(session: Session, cluster: str | None, client: str | None) -> int:
     """List the open tokens, if the client host shows them without a login.
@@ -164,12 +174,12 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
     A token is valid only in the session that created it. So a command that needs approval creates its own token with
     --bundle FILE, waits for the signatures and continues in the same session.
     """
-    facade = session.hsmctl
-    found = facade.quorum.state(facade.cluster.only(cluster), client)
+    connection = session.connection
+    found = connection.use(Quorums).state(connection.account.only(cluster), client)
     if found.tokens is None:
         why = f"{found.host} was refused the list; some releases show it only to a logged-in user"
         raise Denied("the open tokens are unknown", why, "on that host: cloudhsm-cli, login, quorum token-sign list")
-    return session.show(TOKENS, tuple(map(_token, found.tokens)), region=facade.aws.plane.region)
+    return session.show(TOKENS, tuple(map(_token, found.tokens)), region=connection.aws.plane.region)
 
 
 @verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody")
@@ -181,7 +191,7 @@ def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions,
 
     def plan() -> Plan:
         cluster, access = reach.found(session)
-        return session.hsmctl.quorum.plan_delete_tokens(cluster, access, everybody=everybody)
+        return session.connection.use(Quorums).plan_delete_tokens(cluster, access, everybody=everybody)
 
     return run_change(session, options, plan)
 

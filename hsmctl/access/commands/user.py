@@ -8,18 +8,19 @@ from dataclasses import dataclass, replace
 import click
 
 from hsmctl.access.commands.quorum import KEY
-from hsmctl.access.user import Users, UserService
+from hsmctl.access.user import UserAccounts, Users
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.host.change_preconditions import AdminAccess
+from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.sync.commands.last_check import exchange_findings
@@ -63,22 +64,26 @@ class UserList:
 
 
 @verb("list", "hsmctl --lab user list", "hsmctl -c prod user list cluster-a2b3c4d5e6f --client app1 -o json")
-@click.argument("cluster", required=False)
-@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 @time_limited("60s")
 def list_users(session: Session, cluster: str | None, client: str | None) -> int:
     """List the users of a cluster with role, lock, MFA, quorum registration and coverage. No login is needed.
 
     Exit 1 if a user is locked or not the same on every HSM, 6 if the client host is not connected to all HSMs.
     """
-    facade = session.hsmctl
-    chosen = facade.cluster.only(cluster)
-    found, active = facade.user.list(chosen, client), tuple(hsm.hsm_id for hsm in chosen.active_hsms)
+    connection = session.connection
+    chosen = connection.account.only(cluster)
+    found, active = connection.use(UserAccounts).list(chosen, client), tuple(hsm.hsm_id for hsm in chosen.active_hsms)
     report = judge(
         ClusterEvidence(cluster_id=found.cluster_id, active=active, connected=found.connected, users=found.users)
     )
     shown = replace(document(found), sync_check=exchange_findings(session, found.cluster_id, seen_in(report)))
-    return session.show(LIST, shown, region=facade.aws.plane.region, warnings=_warnings(found), code=report.exit_code)
+    return session.show(
+        LIST, shown, region=connection.aws.plane.region, warnings=_warnings(found), code=report.exit_code
+    )
 
 
 @verb(
@@ -188,8 +193,8 @@ noun = Noun(
 )
 
 
-def _users(session: Session) -> UserService:
-    return session.hsmctl.user
+def _users(session: Session) -> UserAccounts:
+    return session.connection.use(UserAccounts)
 
 
 def _carried(

@@ -17,7 +17,11 @@ class FileBundles:
     """Reads and writes bundle files."""
 
     def write(self, path: str, bundle: ApprovalBundle) -> None:
-        """Write the bundle atomically; it replaces only an earlier bundle."""
+        """Write the bundle. An earlier file is replaced.
+
+        Raises:
+            UsageError: the file cannot be written.
+        """
         kind = BUNDLE
         with suppress(UsageError, Conflict, OSError):
             if Path(path).is_file() and self.read(path):
@@ -25,14 +29,19 @@ class FileBundles:
         write_output(Path(path), kind, f"{bundle_text(bundle)}\n".encode())
 
     def read(self, path: str) -> ApprovalBundle:
-        """Read a bundle."""
+        """Read a bundle.
+
+        Raises:
+            UsageError: the file is missing, not readable, or not a bundle.
+            Conflict: a newer hsmctl wrote it.
+        """
         try:
             return parse_bundle(read_text(Path(path)))
         except OSError as error:
             raise UsageError(path, error.strerror or str(error), "give the file that --bundle wrote") from error
 
     def collect(self, path: str) -> ApprovalBundle:
-        """Read a bundle and add the signatures of its copies. Copies that cannot be read are ignored."""
+        """Read a bundle with the signatures of its copies: files in the same folder whose names begin with its name."""
         place, found = Path(path), self.read(path)
         for copy in sorted(place.parent.glob(f"{place.name}?*")):
             with suppress(UsageError, Conflict):

@@ -19,11 +19,15 @@ _RSA_BITS = (2048, 3072, 4096)
 """User guide, getting started with mTLS."""
 
 
-class FileClientCertificates:
+class ClientCertificates:
     """Checks certificates with `cryptography`."""
 
     def anchor(self, path: str) -> str:
-        """Read a trust anchor from a file on this machine."""
+        """Read a trust anchor from a file on this machine, in PEM.
+
+        Raises:
+            UsageError: it is not a CA certificate, its key is not allowed, or it is too long (user guide, mTLS).
+        """
         try:
             text = read_certificates(Path(path))
         except OSError as error:
@@ -39,11 +43,20 @@ class FileClientCertificates:
         return text
 
     def ends(self, certificate: str) -> datetime:
-        """When a certificate expires."""
+        """When a certificate in PEM expires.
+
+        Raises:
+            UsageError: it is not a certificate.
+        """
         return _loaded(certificate, "certificate").not_valid_after_utc
 
     def check(self, certificate: str, anchors: Sequence[str], until: datetime) -> None:
-        """Check that a trust anchor issued the certificate and that it is valid until this time."""
+        """Check that a trust anchor issued the certificate and that it is valid until this time.
+
+        Raises:
+            Conflict: no anchor issued it, or it expires earlier.
+            UsageError: it is not a certificate.
+        """
         found = _loaded(certificate, "client certificate")
         if not any(_issued(found, anchor) for anchor in anchors):
             raise Conflict("client certificate", "no registered trust anchor issued it", "hsmctl mtls status")

@@ -23,7 +23,7 @@ from hsmctl.base.pem import pem_blocks
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_file import read_limited
 from hsmctl.base.text_format import shell_word
-from hsmctl.host.cli_ports import SigningKey
+from hsmctl.host.approval import SigningKey
 
 BITS = 2048
 _NEW_KEY = f"openssl genrsa -out NEW_FILE {BITS}"

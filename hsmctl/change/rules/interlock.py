@@ -12,7 +12,7 @@ class SafetyCheck(StrEnum):
     HOLD = "hold"
     KEY_STORE = "key-store"
     COUNTS = "counts"
-    RICHEST = "richest"
+    MOST_KEYS = "richest"
     SIZE = "size"
     ZONES = "zones"
     BACKUP = "backup"

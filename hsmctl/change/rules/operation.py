@@ -16,7 +16,7 @@ from typing import Any
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Step, plan_from_record
 
-Found = Mapping[str, str]
+StepResults = Mapping[str, str]
 
 
 class OperationFailed(Conflict):
@@ -53,9 +53,9 @@ class StepRecord:
     """Counts from 1."""
     step: Step
     state: StepState = StepState.PLANNED
-    before: Found = field(default_factory=dict)
+    before: StepResults = field(default_factory=dict)
     """What its runner stored at the start, to find out later whether the step happened."""
-    found: Found = field(default_factory=dict)
+    found: StepResults = field(default_factory=dict)
     error: str = ""
     """Why it last failed."""
 

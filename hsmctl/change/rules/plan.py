@@ -3,10 +3,10 @@
 A plan only describes a change. `--dry-run` prints it, the confirmation shows it, the journal stores it and the
 operation service runs it.
 
-To add a command that changes something: add its steps to `Action`, build a `Plan` with the command's noun, and pass a
-`Playbook` (how to run each action and check each precondition) to `Operations.apply`. `Hsmctl.playbook` must know the
-noun too, so that `operation resume` finds the playbook. `inputs` holds everything a step needs, as text and never a
-secret: the journal stores the whole plan, and another process can resume it.
+To add a command that changes something: add its steps to the area's enum of actions, build a `Plan` with the command's
+noun, and give the noun's `Playbook` a runner for each action and a reader for each precondition; `app/plans.py` finds
+the playbook, also for `operation resume`. `inputs` holds everything a step needs, as text and never a secret: the
+journal stores the whole plan, and another process can resume it.
 
 A step must mean the same in that process, which can have another folder, other settings or another machine:
 
@@ -28,7 +28,6 @@ from typing import Any
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.evidence import Grade
-from hsmctl.base.openenum import OpenEnum
 from hsmctl.change.rules.precondition import Precondition as Precondition
 
 CONFIRMATION_LIFE = timedelta(minutes=15)
@@ -48,103 +47,12 @@ class Effect(StrEnum):
     """Cannot be undone; resuming it needs a new confirmation."""
 
 
-class Action(OpenEnum):
-    """All kinds of steps; each noun's playbook runs its own.
-
-    Unknown values of another version are kept, so that its operations can be listed. They cannot be resumed.
-    """
-
-    CREATE_CLUSTER = "create-cluster"
-    WAIT_CLUSTER = "wait-cluster"
-    CREATE_HSM = "create-hsm"
-    WAIT_HSM = "wait-hsm"
-    DELETE_HSM = "delete-hsm"
-    WAIT_GONE = "wait-gone"
-    WAIT_COUNTS = "wait-counts"
-    WAIT_BACKUP = "wait-backup"
-    DELETE_CLUSTER = "delete-cluster"
-    MODIFY_CLUSTER = "modify-cluster"
-    WAIT_DELETED = "wait-deleted"
-    TAG = "tag"
-    UNTAG = "untag"
-    WRITE_SECRET = "write-secret"  # noqa: S105 - a step's name
-    ACTIVATE = "activate"
-    PROVE_LOGIN = "prove-login"
-    CREATE_ADMIN = "create-admin"
-    COPY_BACKUP = "copy-backup"
-    WAIT_COPY = "wait-copy"
-    DELETE_BACKUP = "delete-backup"
-    RESTORE_BACKUP = "restore-backup"
-    RETAIN_BACKUP = "retain-backup"
-    SHARE_BACKUP = "share-backup"
-    ADMIT_CLIENT = "admit-client"
-    COMPARE_MANIFEST = "compare-manifest"
-    UNCONFIGURE_CLIENT = "unconfigure-client"
-    REPORT_DRILL = "report-drill"
-    WAIT_CSR = "wait-csr"
-    VERIFY_IDENTITY = "verify-identity"
-    SIGN_CSR = "sign-csr"
-    INITIALIZE = "initialize-cluster"
-    CREATE_USER = "create-user"
-    DELETE_USER = "delete-user"
-    CHANGE_PASSWORD = "change-password"  # noqa: S105 - an action, not a password
-    ENROL_MFA = "enrol-mfa"
-    REMOVE_MFA = "remove-mfa"
-    CHECK_USER = "check-user"
-    REGISTER_APPROVER = "register-approver"
-    SET_QUORUM = "set-quorum-value"
-    DELETE_TOKENS = "delete-quorum-tokens"
-    REGISTER_ANCHOR = "register-trust-anchor"
-    DEREGISTER_ANCHOR = "deregister-trust-anchor"
-    CHECK_ANCHOR = "check-trust-anchor"
-    SET_ENFORCEMENT = "set-mtls-enforcement"
-    CONFIGURE_CLIENT = "configure-client"
-    INSTALL_CA = "install-customer-ca"
-    CLOSE_FILE = "close-client-file"
-    CHECK_CLIENT = "check-client"
-    REQUEST_CERTIFICATE = "request-certificate"
-    ISSUE_CERTIFICATE = "issue-certificate"
-    STORE_CERTIFICATE = "store-certificate"
-    SAVE_FILES = "save-files"
-    COPY_LAB_KEYS = "copy-lab-keys"
-    WRITE_FILES = "write-files"
-    TEST_SERVICE = "test-service"
-    RESTART_SERVICE = "restart-service"
-    CHECK_SERVICE = "check-service"
-    DISCARD_SAVED = "discard-saved"
-    MAKE_KEY = "make-key"
-    DELETE_KEY = "delete-key"
-    CHANGE_KEY = "change-key"
-    COPY_KEY = "copy-key"
-    WAIT_KEYS = "wait-keys"
-    HOLD = "hold-cluster"
-    SET_ATTRIBUTE = "set-key-attribute"
-    SHARE_KEY = "share-key"
-    CHECK_KEY = "check-key"
-    SET_KMS_USER = "set-kmsuser-password"
-    CREATE_STORE = "create-key-store"
-    GIVE_PASSWORD = "update-key-store-password"  # noqa: S105 - an action, not a password
-    MOVE_STORE = "move-key-store"
-    CONNECT_STORE = "connect-key-store"
-    DISCONNECT_STORE = "disconnect-key-store"
-    WAIT_STORE = "wait-key-store"
-    DELETE_STORE = "delete-key-store"
-    CREATE_KMS_KEY = "create-kms-key"
-    WAIT_KMS_KEY = "wait-kms-key"
-    NAME_KMS_KEY = "create-kms-alias"
-    ENABLE_KMS_KEY = "enable-kms-key"
-    DISABLE_KMS_KEY = "disable-kms-key"
-    DELETE_KMS_KEY = "delete-kms-key"
-    UNDELETE_KMS_KEY = "undelete-kms-key"
-    IMPORT_KMS_KEY = "import-kms-key"
-    CHECK_KMS_KEY = "check-kms-key"
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
     """One step of a plan."""
 
-    action: Action
+    action: str
+    """Its kind; each area has an enum of its own. One of a newer version can be listed, but not run."""
     says: str
     effect: Effect = Effect.CHANGE
     inputs: Mapping[str, str] = field(default_factory=dict)
@@ -243,7 +151,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
 def _step_of(record: Mapping[str, Any]) -> Step:
     usual = record["usual"]
     return Step(
-        action=Action(record["action"]),
+        action=record["action"],
         says=record["says"],
         effect=Effect(record["effect"]),
         inputs=record["inputs"],
@@ -255,4 +163,5 @@ def _step_of(record: Mapping[str, Any]) -> Step:
 
 
 def _precondition_of(record: Mapping[str, Any]) -> Precondition:
-    return Precondition(**{**record, "grade": Grade(record["grade"])})
+    named = {"fix" if name == "way_out" else name: value for name, value in record.items()}
+    return Precondition(**{**named, "grade": Grade(record["grade"])})

@@ -21,7 +21,7 @@ class Precondition:
     grade: Grade = Grade.REPORTED
     why: str = ""
     """What the check found."""
-    way_out: str = ""
+    fix: str = field(default="", metadata={"stored as": "way_out"})
     """How to fix it if it does not hold."""
     key: str = ""
     """Name of the reader that checks it again before each step; without one it is checked only when planning."""
@@ -53,7 +53,7 @@ class Precondition:
             Conflict: it is not met; the error says why and how to fix it.
         """
         if not self.met:
-            raise Conflict(self.refusal, self.why.removeprefix("unknown: "), self.way_out)
+            raise Conflict(self.refusal, self.why.removeprefix("unknown: "), self.fix)
 
     def waived_by(self, reason: str) -> Precondition:
         """The precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""

@@ -2,61 +2,262 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
 
 import click
 
+from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, counted, instant
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, Seconds, verb
-from hsmctl.cluster.commands.backup_output import (
-    CHECK,
-    INSPECT,
-    LIST,
-    SHOW,
-    STALE,
-    backup_row,
-    freshness_row,
-    inspected_backup,
+from hsmctl.cli.table import Column, details, table
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import Noun, verb
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cluster.backups import BackupDetails, Backups
+from hsmctl.cluster.rules.backup import BackupAge, Freshness
+
+_MARKS: Mapping[str, Mark] = {
+    BackupState.READY: Mark.REPORTED,
+    BackupState.DELETED: Mark.BAD,
+    BackupState.PENDING_DELETION: Mark.ATTENTION,
+}
+_FRESH: Mapping[str, tuple[Mark, Level]] = {
+    Freshness.FRESH: (Mark.REPORTED, Level.OK),
+    Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, Level.OK),
+    Freshness.OLD: (Mark.BAD, Level.CRITICAL),
+    Freshness.NONE: (Mark.BAD, Level.CRITICAL),
+}
+STALE = frozenset(freshness for freshness, (_, level) in _FRESH.items() if level is Level.CRITICAL)
+"""The results for which `backup check` exits with 1."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupRow:
+    """One backup."""
+
+    backup_id: str
+    arn: str | None
+    state: str
+    cluster_id: str | None
+    """Null for a copy from another region."""
+    created: datetime | None
+    copied: datetime | None
+    deleted: datetime | None
+    """When a deleted backup can no longer be restored."""
+    never_expires: bool
+    hsm_type: str | None
+    mode: str | None
+    source_region: str | None
+    source_backup: str | None
+    source_cluster: str | None
+    tags: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupInspected:
+    """A backup, the accounts it is shared with, and whether it can be deleted."""
+
+    backup: BackupRow
+    shared_with: tuple[str, ...]
+    spare: bool
+    """Whether it can be deleted."""
+    why: str
+    restores_to: tuple[str, ...]
+    """The HSM types and modes of clusters it can be restored to."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FreshnessRow:
+    """A cluster's newest READY backup."""
+
+    cluster_id: str
+    freshness: str
+    """fresh, old, none, or n/a if the cluster takes no backups."""
+    backup_id: str | None
+    created: datetime | None
+    age_seconds: int | None
+
+
+def backup_row(backup: Backup) -> BackupRow:
+    """The output row of a backup."""
+    return BackupRow(
+        backup_id=backup.backup_id,
+        arn=backup.arn or None,
+        state=backup.state,
+        cluster_id=backup.cluster_id or None,
+        created=backup.created,
+        copied=backup.copied,
+        deleted=backup.deleted,
+        never_expires=backup.never_expires,
+        hsm_type=backup.hsm_type or None,
+        mode=backup.mode or None,
+        source_region=backup.source_region or None,
+        source_backup=backup.source_backup or None,
+        source_cluster=backup.source_cluster or None,
+        tags=backup.tags,
+    )
+
+
+def inspected_backup(found: BackupDetails) -> BackupInspected:
+    """The output of `backup inspect`."""
+    backup = found.backup
+    # AWS restores an hsm1.medium backup to hsm2m.medium in FIPS mode.
+    return BackupInspected(
+        backup=backup_row(backup),
+        shared_with=found.shared_with,
+        spare=found.spare.holds,
+        why=found.spare.why,
+        restores_to=(f"hsm2m.medium {backup.mode or 'FIPS'}",),
+    )
+
+
+def freshness_row(found: BackupAge) -> FreshnessRow:
+    """The output row of a cluster's newest backup."""
+    return FreshnessRow(
+        cluster_id=found.cluster_id,
+        freshness=found.freshness,
+        backup_id=found.newest.backup_id if found.newest else None,
+        created=found.newest.created if found.newest else None,
+        age_seconds=None if found.age is None else int(found.age.total_seconds()),
+    )
+
+
+def _list_lines(rows: tuple[BackupRow, ...], page: Page) -> list[str]:
+    columns: tuple[Column[BackupRow], ...] = (
+        Column(title="", cell=lambda each: _MARKS.get(each.state, Mark.PENDING).glyph),
+        Column(title="BACKUP", cell=lambda each: each.backup_id, shrinks=True),
+        Column(title="STATE", cell=lambda each: each.state.upper()),
+        Column(title="AGE", cell=lambda each: age(page.now, each.created), right=True),
+        Column(title="CLUSTER", cell=lambda each: each.cluster_id or f"copy from {each.source_region}", shrinks=True),
+        Column(title="RETENTION", cell=lambda each: "forever" if each.never_expires else ""),
+        Column(title="DELETED", cell=lambda each: instant(each.deleted) if each.deleted else ""),
+        Column(title="TYPE", cell=lambda each: each.hsm_type or "", wide=True),
+        Column(title="MODE", cell=lambda each: each.mode or "", wide=True),
+        Column(title="SOURCE", cell=lambda each: each.source_backup or "", wide=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _show_lines(backup: BackupRow, page: Page) -> list[str]:
+    return details(
+        [
+            ("backup", backup.backup_id),
+            ("state", backup.state.upper()),
+            ("cluster", backup.cluster_id or ""),
+            ("created", f"{instant(backup.created)} ({age(page.now, backup.created)})" if backup.created else ""),
+            ("copied", instant(backup.copied) if backup.copied else ""),
+            ("from", " ".join(part for part in (backup.source_region, backup.source_backup) if part)),
+            ("deleted", instant(backup.deleted) if backup.deleted else ""),
+            ("retention", "forever" if backup.never_expires else "by its cluster's retention policy"),
+            ("type", " ".join(part for part in (backup.hsm_type, backup.mode) if part)),
+            ("arn", backup.arn or ""),
+            ("tags", " ".join(f"{name}={value}" for name, value in backup.tags.items())),
+        ]
+    )
+
+
+def _inspect_lines(found: BackupInspected, page: Page) -> Iterator[str]:
+    yield from _show_lines(found.backup, page)
+    yield ""
+    mark = Mark.REPORTED if found.spare else Mark.ATTENTION
+    yield f"{mark.glyph} {'can be deleted' if found.spare else 'cannot be deleted'}: {found.why}"
+    yield f"  shared with {', '.join(found.shared_with) or 'no other account'}"
+    yield f"  restores to {', '.join(found.restores_to)}; clients need the customer CA of the original cluster"
+
+
+def _check_lines(rows: tuple[FreshnessRow, ...], page: Page) -> list[str]:
+    columns: tuple[Column[FreshnessRow], ...] = (
+        Column(title="", cell=lambda each: _FRESH[each.freshness][0].glyph),
+        Column(title="CLUSTER", cell=lambda each: each.cluster_id, shrinks=True),
+        Column(title="STATUS", cell=lambda each: each.freshness),
+        Column(title="AGE", cell=lambda each: age(page.now, each.created), right=True),
+        Column(title="BACKUP", cell=lambda each: each.backup_id or "", shrinks=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _check(rows: tuple[FreshnessRow, ...]) -> Check:
+    level = max((_FRESH[each.freshness][1] for each in rows), default=Level.OK)
+    bad = [f"{each.cluster_id} {each.freshness}" for each in rows if each.freshness in STALE]
+    oldest = max((each.age_seconds or 0 for each in rows), default=0)
+    cases = [
+        Case(labels={"cluster": each.cluster_id}, level=_FRESH[each.freshness][1], says=each.freshness) for each in rows
+    ]
+    says = ", ".join(bad) or f"backups of {counted(len(rows), 'cluster')} are fresh"
+    return Check(level=level, says=says, figures={"clusters": len(rows), "oldest_seconds": oldest}, cases=cases)
+
+
+LIST: View[tuple[BackupRow, ...]] = View(
+    schema="backup.list@1",
+    document=tuple[BackupRow, ...],
+    lines=_list_lines,
+    names=lambda rows: [each.backup_id for each in rows],
+    items=lambda rows: rows,
+    nothing="no backups. AWS takes the first one when a cluster is activated",
+)
+SHOW: View[BackupRow] = View(
+    schema="backup.show@1", document=BackupRow, lines=_show_lines, names=lambda backup: [backup.backup_id]
+)
+INSPECT: View[BackupInspected] = View(
+    schema="backup.inspect@1",
+    document=BackupInspected,
+    lines=_inspect_lines,
+    names=lambda found: [found.backup.backup_id],
+)
+CHECK: View[tuple[FreshnessRow, ...]] = View(
+    schema="backup.check@1",
+    document=tuple[FreshnessRow, ...],
+    lines=_check_lines,
+    names=lambda rows: [each.cluster_id for each in rows],
+    items=lambda rows: rows,
+    nothing="no clusters in this region",
+    check=_check,
 )
 
 
 @verb("list", "hsmctl backup list", "hsmctl backup list cluster-a2b3c4d5e6f -o wide", "hsmctl backup list --shared")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--shared", is_flag=True, help="List the backups that other accounts share with yours.")
 def list_backups(session: Session, cluster: str | None, *, shared: bool) -> int:
     """List the backups of the region or of one cluster, newest first."""
-    found = session.hsmctl.backup.list(cluster, shared=shared)
-    return session.show(LIST, tuple(map(backup_row, found)), region=session.hsmctl.aws.plane.region)
+    found = session.connection.use(Backups).list(cluster, shared=shared)
+    return session.show(LIST, tuple(map(backup_row, found)), region=session.connection.aws.plane.region)
 
 
 @verb("show", "hsmctl backup show backup-q2w3e4r5t6y")
 @click.argument("backup")
 def show_backup(session: Session, backup: str) -> int:
     """Show one backup."""
-    return session.show(SHOW, backup_row(session.hsmctl.backup.show(backup)), region=session.hsmctl.aws.plane.region)
+    return session.show(
+        SHOW, backup_row(session.connection.use(Backups).show(backup)), region=session.connection.aws.plane.region
+    )
 
 
 @verb("inspect", "hsmctl backup inspect backup-q2w3e4r5t6y")
 @click.argument("backup")
 def inspect_backup(session: Session, backup: str) -> int:
     """Show a backup, its sharing, and whether it can be deleted."""
-    found = session.hsmctl.backup.inspect(backup)
-    return session.show(INSPECT, inspected_backup(found), region=session.hsmctl.aws.plane.region)
+    found = session.connection.use(Backups).inspect(backup)
+    return session.show(INSPECT, inspected_backup(found), region=session.connection.aws.plane.region)
 
 
 @verb("check", "hsmctl backup check", "hsmctl backup check --max-age 26h -o nagios", checks=True)
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
 def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
     """Check the age of each cluster's newest backup. Exit 1 if one is too old or missing."""
     session.check_account()
-    facade = session.hsmctl
-    clusters = (facade.cluster.show(cluster),) if cluster else facade.cluster.list()
-    found = tuple(map(freshness_row, facade.backup.check(clusters, timedelta(seconds=max_age))))
+    connection = session.connection
+    clusters = (connection.account.cluster(cluster),) if cluster else connection.account.clusters()
+    found = tuple(map(freshness_row, connection.use(Backups).check(clusters, timedelta(seconds=max_age))))
     bad = any(each.freshness in STALE for each in found)
-    return session.show(CHECK, found, region=facade.aws.plane.region, code=ExitCode.NO if bad else ExitCode.OK)
+    return session.show(CHECK, found, region=connection.aws.plane.region, code=ExitCode.NO if bad else ExitCode.OK)
 
 
 @verb("copy", "hsmctl backup copy backup-q2w3e4r5t6y --to eu-west-1")
@@ -65,7 +266,7 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
 @changes
 def copy_backup(session: Session, backup: str, target: str, options: ChangeOptions) -> int:
     """Copy a backup to another region and wait until the copy is READY."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_copy(service.show(backup), target))
 
 
@@ -74,7 +275,7 @@ def copy_backup(session: Session, backup: str, target: str, options: ChangeOptio
 @changes
 def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Delete a backup that is no longer needed. It can be restored for 7 days."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_delete(service.show(backup)))
 
 
@@ -83,7 +284,7 @@ def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
 @changes
 def restore_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Cancel the deletion of a backup. To restore a cluster: `cluster create --from-backup`."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_restore(service.show(backup)))
 
 
@@ -92,7 +293,7 @@ def restore_backup(session: Session, backup: str, options: ChangeOptions) -> int
 @changes
 def retain_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Keep a backup forever. The cluster's retention policy does not delete it."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_retain(service.show(backup), for_ever=True))
 
 
@@ -101,7 +302,7 @@ def retain_backup(session: Session, backup: str, options: ChangeOptions) -> int:
 @changes
 def release_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     """Let the cluster's retention policy delete a backup again."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_retain(service.show(backup), for_ever=False))
 
 
@@ -113,7 +314,7 @@ def release_backup(session: Session, backup: str, options: ChangeOptions) -> int
 @changes
 def share_backup(session: Session, backup: str, accounts: tuple[str, ...], options: ChangeOptions) -> int:
     """Share a backup with other accounts, so that they can restore it."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_share(service.show(backup), accounts))
 
 
@@ -125,7 +326,7 @@ def share_backup(session: Session, backup: str, accounts: tuple[str, ...], optio
 @changes
 def unshare_backup(session: Session, backup: str, accounts: tuple[str, ...], options: ChangeOptions) -> int:
     """Stop sharing a backup. Clusters already restored from it stay."""
-    service = session.hsmctl.backup
+    service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_unshare(service.show(backup), accounts))
 
 

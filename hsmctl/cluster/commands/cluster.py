@@ -2,11 +2,227 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
 import click
 
-from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, Seconds, verb
-from hsmctl.cluster.commands.cluster_output import LIST, SHOW, cluster_row, worst_first
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.errors import NOT_ENABLED, UNKNOWN_CREDENTIALS
+from hsmctl.base.errors import Denied, ExitCode, HsmctlError
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, instant
+from hsmctl.change.rules.operation import OperationState
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.session import ALL, Session, split_names
+from hsmctl.cli.table import Column, details, table
+from hsmctl.cli.verb import Noun, verb
+from hsmctl.cli.view import Page, View
+from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.commands import hsm_output
+from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.region_listing import RegionListing, clusters_by_region, region_sources
+from hsmctl.cluster.rules.safety_checks import newest_ready
+
+_MARKS: Mapping[str, Mark] = {
+    ClusterState.ACTIVE: Mark.REPORTED,
+    ClusterState.DEGRADED: Mark.PARTIAL,
+    ClusterState.UNINITIALIZED: Mark.ATTENTION,
+    ClusterState.INITIALIZED: Mark.ATTENTION,
+    ClusterState.DELETED: Mark.BAD,
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterRow:
+    """One cluster of a list."""
+
+    cluster_id: str
+    name: str | None
+    """Its Name tag."""
+    state: str
+    region: str
+    hsm_type: str
+    mode: str
+    hsms_active: int
+    hsms_total: int
+    zones: Mapping[str, int]
+    """HSMs in each Availability Zone, in any state."""
+    created: datetime | None
+    message: str | None
+    """AWS's message about the state."""
+    context: str | None = None
+    """The context, if several were listed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterCertificateRow:
+    """One certificate of a cluster."""
+
+    what: str
+    """cluster, hsm, aws hardware or manufacturer hardware."""
+    subject: str
+    issuer: str
+    sha256: str
+    expires: datetime
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterDetails:
+    """One cluster with its HSMs, certificates, backups, identity check and open operations."""
+
+    cluster_id: str
+    name: str | None
+    state: str
+    message: str | None
+    region: str
+    hsm_type: str
+    mode: str
+    network_type: str
+    vpc_id: str
+    security_group: str
+    subnets: Mapping[str, str]
+    """Availability Zone to subnet id."""
+    hsms: tuple[hsm_output.HsmRow, ...]
+    created: datetime | None
+    backup_retention_days: int | None
+    source_backup_id: str | None
+    has_csr: bool
+    """Whether AWS shows its certificate signing request."""
+    tags: Mapping[str, str]
+    rollback_until: datetime | None
+    """Until when a change of the HSM type can be rolled back."""
+    identity: str
+    """verified or UNVERIFIED on this machine, or unknown."""
+    unverified_reason: str | None
+    certificates: tuple[ClusterCertificateRow, ...]
+    backups: int | None
+    """Number of READY backups; null if they could not be read."""
+    newest_backup: str | None
+    newest_backup_at: datetime | None
+    operations: tuple[str, ...]
+    """Ids of the cluster's open operations."""
+
+
+def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
+    """The output row of a cluster."""
+    return ClusterRow(
+        cluster_id=cluster.cluster_id,
+        name=cluster.tags.get("Name"),
+        state=cluster.state,
+        region=cluster.region,
+        hsm_type=cluster.hsm_type,
+        mode=cluster.mode,
+        hsms_active=len(cluster.active_hsms),
+        hsms_total=len(cluster.hsms),
+        zones={zone: len(hsms) for zone, hsms in cluster.hsms_by_zone().items()},
+        created=cluster.created,
+        message=cluster.message or None,
+        context=context,
+    )
+
+
+def worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
+    """The rows, those with problems first."""
+    return tuple(sorted(rows, key=lambda each: (list(Mark).index(_mark(each)), each.cluster_id)))
+
+
+def _mark(row: ClusterRow) -> Mark:
+    """The mark of a cluster: bad without an active HSM, partial if some HSMs are not active."""
+    if row.state in (ClusterState.ACTIVE, ClusterState.DEGRADED) and not row.hsms_active:
+        return Mark.BAD
+    if row.state == ClusterState.ACTIVE and row.hsms_active < row.hsms_total:
+        return Mark.PARTIAL
+    return _MARKS.get(row.state, Mark.PENDING)
+
+
+def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
+    one_region = len({row.region for row in rows}) < 2
+    columns: tuple[Column[ClusterRow], ...] = (
+        Column(title="", cell=lambda row: _mark(row).glyph),
+        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
+        Column(title="NAME", cell=lambda row: row.name or ""),
+        Column(title="CONTEXT", cell=lambda row: row.context or ""),
+        Column(title="REGION", cell=lambda row: row.region, wide=one_region),
+        Column(title="STATE", cell=lambda row: row.state.upper()),
+        Column(title="HSMS", cell=lambda row: f"{row.hsms_active}/{row.hsms_total}", right=True),
+        Column(title="ZONES", cell=lambda row: _zones(row.zones)),
+        Column(title="TYPE", cell=lambda row: row.hsm_type),
+        Column(title="MODE", cell=lambda row: row.mode),
+        Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
+        Column(title="MESSAGE", cell=lambda row: row.message or "", wide=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _zones(zones: Mapping[str, int]) -> str:
+    """The number of HSMs in each zone, by the zone's last letter: `a:1 b:1 c:1`."""
+    return " ".join(f"{zone[-1:]}:{count}" for zone, count in zones.items())
+
+
+def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
+    told = details(
+        [
+            ("cluster", cluster.cluster_id),
+            ("name", cluster.name or ""),
+            ("state", cluster.state.upper()),
+            ("message", cluster.message or ""),
+            ("region", cluster.region),
+            ("type", f"{cluster.hsm_type} {cluster.mode}".strip()),
+            ("network", f"{cluster.network_type} {cluster.vpc_id} {cluster.security_group}".strip()),
+            ("subnets", " ".join(f"{zone}={subnet}" for zone, subnet in cluster.subnets.items())),
+            ("created", f"{instant(cluster.created)} ({age(page.now, cluster.created)})" if cluster.created else ""),
+            ("backups", _backup_words(cluster, page)),
+            ("identity", " ".join(part for part in (cluster.identity, cluster.unverified_reason) if part)),
+            (
+                "type change",
+                f"can be rolled back until {instant(cluster.rollback_until)}" if cluster.rollback_until else "",
+            ),
+            ("open operations", " ".join(cluster.operations)),
+            ("restored from", cluster.source_backup_id or ""),
+            ("tags", " ".join(f"{name}={value}" for name, value in cluster.tags.items())),
+        ]
+    )
+    hsms = ["", *hsm_output.hsm_table(cluster.hsms, page)] if cluster.hsms else []
+    certificates = ["", *_certificate_table(cluster.certificates, page)] if cluster.certificates else []
+    return [*told, *hsms, *certificates]
+
+
+def _backup_words(cluster: ClusterDetails, page: Page) -> str:
+    """The number of backups, the age of the newest and the retention."""
+    count = "" if cluster.backups is None else f"{cluster.backups} READY"
+    newest = f"newest {age(page.now, cluster.newest_backup_at)} old" if cluster.newest_backup_at else ""
+    kept = f"kept {cluster.backup_retention_days} days" if cluster.backup_retention_days else ""
+    return ", ".join(part for part in (count, newest, kept) if part)
+
+
+def _certificate_table(rows: tuple[ClusterCertificateRow, ...], page: Page) -> list[str]:
+    columns: tuple[Column[ClusterCertificateRow], ...] = (
+        Column(title="CERTIFICATE", cell=lambda row: row.what),
+        Column(title="EXPIRES", cell=lambda row: f"{row.expires:%Y-%m-%d}"),
+        Column(title="SHA-256", cell=lambda row: row.sha256, shrinks=True),
+        Column(title="SUBJECT", cell=lambda row: row.subject, wide=True),
+        Column(title="ISSUER", cell=lambda row: row.issuer, wide=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+LIST: View[tuple[ClusterRow, ...]] = View(
+    schema="cluster.list@1",
+    document=tuple[ClusterRow, ...],
+    lines=_list_lines,
+    names=lambda rows: [row.cluster_id for row in rows],
+    items=lambda rows: rows,
+    nothing="no clusters in this region. To try hsmctl without AWS: hsmctl lab up",
+)
+SHOW: View[ClusterDetails] = View(
+    schema="cluster.show@1",
+    document=ClusterDetails,
+    lines=_show_lines,
+    names=lambda cluster: [cluster.cluster_id],
+)
 
 
 @verb(
@@ -16,31 +232,21 @@ from hsmctl.cluster.commands.cluster_output import LIST, SHOW, cluster_row, wors
     "hsmctl -c prod cluster list --regions eu-central-1,eu-west-1 --timeout 10s",
 )
 @click.option("--regions", metavar="R1,R2|all", help="List these regions, or all regions.")
-@click.option("--contexts", metavar="C1,C2", help="List the clusters of these contexts.")
-@click.option(
-    "--deadline",
-    type=Seconds(),
-    default="20s",
-    show_default=True,
-    help="With --regions or --contexts: time limit for each region.",
-)
+@click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="List the clusters of these contexts.")
+@timeout_option("20s", "With --regions or --contexts: time limit for each region.")
 def list_clusters(session: Session, regions: str | None, contexts: str | None, deadline: float) -> int:
     """List clusters, those with problems first."""
     if regions or contexts:
-        from hsmctl.cluster.commands.cluster_regions import list_regions
-
         return list_regions(session, regions, contexts, deadline)
-    rows = worst_first(map(cluster_row, session.hsmctl.cluster.list()))
-    return session.show(LIST, rows, region=session.hsmctl.aws.plane.region)
+    rows = worst_first(map(cluster_row, session.connection.account.clusters()))
+    return session.show(LIST, rows, region=session.connection.aws.plane.region)
 
 
 @verb("show", "hsmctl cluster show", "hsmctl cluster show cluster-a2b3c4d5e6f -o json")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 def show_cluster(session: Session, cluster: str | None) -> int:
     """Show a cluster with its HSMs, certificates and backups."""
-    from hsmctl.cluster.commands.cluster_details import cluster_details
-
-    found = session.hsmctl.cluster.only(cluster)
+    found = session.connection.account.only(cluster)
     document, warnings = cluster_details(session, found)
     return session.show(SHOW, document, region=found.region, warnings=warnings)
 
@@ -55,9 +261,130 @@ noun = Noun(
             ("create", "delete", "wait", "tag", "untag", "modify"), "hsmctl.cluster.commands.cluster_change"
         ),
         "scale": "hsmctl.cluster.commands.cluster_scale",
-        "init": "hsmctl.cluster.commands.cluster_init",
-        "activate": "hsmctl.cluster.commands.cluster_activate",
+        "init": "hsmctl.initialization.commands.init",
+        "activate": "hsmctl.initialization.commands.activate",
         "what-if": "hsmctl.recovery.commands.what_if",
         "capacity": "hsmctl.recovery.commands.capacity",
     },
 )
+
+
+_PAPERS = {
+    "cluster": "cluster",
+    "hsm": "hsm",
+    "aws_hardware": "aws hardware",
+    "manufacturer_hardware": "manufacturer hardware",
+}
+
+
+def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails, tuple[str, ...]]:
+    """All details of a cluster, and warnings about what could not be read."""
+    connection, warnings = session.connection, []
+    backups: tuple[Backup, ...] | None = None
+    try:
+        backups = connection.use(Backups).list(cluster.cluster_id)
+    except HsmctlError as error:
+        warnings.append(f"backups not read: {error}")
+    certificates, unread = _certificates(session, cluster)
+    ceremony = connection.initializations.load(cluster.cluster_id)
+    verified = "verified" if ceremony.statements else "unknown"
+    newest = newest_ready(backups or (), cluster.cluster_id)
+    document = ClusterDetails(
+        cluster_id=cluster.cluster_id,
+        name=cluster.tags.get("Name"),
+        state=cluster.state,
+        message=cluster.message or None,
+        region=cluster.region,
+        hsm_type=cluster.hsm_type,
+        mode=cluster.mode,
+        network_type=cluster.network_type,
+        vpc_id=cluster.vpc_id,
+        security_group=cluster.security_group,
+        subnets=cluster.subnets,
+        hsms=hsm_output.hsm_rows(cluster),
+        created=cluster.created,
+        backup_retention_days=cluster.backup_retention_days,
+        source_backup_id=cluster.source_backup_id,
+        has_csr=cluster.certificates.csr is not None,
+        tags=cluster.tags,
+        rollback_until=cluster.rollback_until,
+        identity="UNVERIFIED" if ceremony.unverified else verified,
+        unverified_reason=ceremony.unverified or None,
+        certificates=certificates,
+        backups=None if backups is None else sum(each.state is BackupState.READY for each in backups),
+        newest_backup=newest.backup_id if newest else None,
+        newest_backup_at=newest.created if newest else None,
+        operations=_open_operations(session, cluster),
+    )
+    return document, (*warnings, *unread)
+
+
+def _certificates(session: Session, cluster: Cluster) -> tuple[tuple[ClusterCertificateRow, ...], tuple[str, ...]]:
+    """The cluster's certificates, and warnings about those that could not be read."""
+    certificate_checker, rows, unread = session.connection.use(CertificateChecker), [], []
+    for field, what in _PAPERS.items():
+        text = getattr(cluster.certificates, field)
+        if not text:
+            continue
+        try:
+            told = certificate_checker.describe(text)
+        except HsmctlError as error:
+            unread.append(f"{what} certificate not read: {error}")
+            continue
+        row = ClusterCertificateRow(
+            what=what, subject=told.subject, issuer=told.issuer, sha256=told.sha256, expires=told.expires
+        )
+        rows.append(row)
+    return tuple(rows), tuple(unread)
+
+
+def _open_operations(session: Session, cluster: Cluster) -> tuple[str, ...]:
+    every = session.connection.operations.all()
+    return tuple(
+        each.operation_id for each in every if each.state is OperationState.OPEN and each.target == cluster.cluster_id
+    )
+
+
+def list_regions(session: Session, regions: str | None, contexts: str | None, seconds: float) -> int:
+    """List all regions in parallel; exit 6 if some failed, with the error's own code if all failed."""
+    names = split_names(contexts)
+    connections = [session.elsewhere(name) for name in names] or [session.connection]
+    wanted = split_names(regions)
+    places = [
+        place
+        for connection in connections
+        for place in region_sources(connection, wanted, everywhere=wanted == [ALL], named=bool(names))
+    ]
+    listed = clusters_by_region(places, session.without_context.clock, seconds)
+    rows = worst_first(
+        cluster_row(cluster, each.place.context or None)
+        for each in listed
+        if isinstance(each.outcome, Ok)
+        for cluster in each.outcome.value
+    )
+    accepted = {each.place.context for each in listed if isinstance(each.outcome, Ok)}
+    failed = [
+        (each, _explained(each.outcome.error, elsewhere=each.place.context in accepted))
+        for each in listed
+        if isinstance(each.outcome, Failed)
+    ]
+    warnings = tuple(f"{each.place} could not be listed: {error}" for each, error in failed)
+    code = _code(listed, [error for _, error in failed])
+    return session.show(
+        LIST, rows, region=",".join(dict.fromkeys(place.region for place in places)), warnings=warnings, code=code
+    )
+
+
+def _explained(error: HsmctlError, *, elsewhere: bool) -> HsmctlError:
+    """Name the real reason if a region refuses credentials that another region of the same context accepts."""
+    if elsewhere and isinstance(error, Denied) and error.what == UNKNOWN_CREDENTIALS:
+        return Denied(NOT_ENABLED, error.why, error.hint)
+    return error
+
+
+def _code(listed: Sequence[RegionListing], errors: Sequence[HsmctlError]) -> ExitCode:
+    if not errors:
+        return ExitCode.OK
+    if len(errors) < len(listed):
+        return ExitCode.PARTIAL
+    return ExitCode.DENIED if all(isinstance(error, Denied) for error in errors) else ExitCode.UNKNOWN

@@ -7,10 +7,12 @@ import click
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, run_change, waited
-from hsmctl.cli.safety_overrides import override_options
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
+from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
 from hsmctl.cluster.safety_checks import Waivers
@@ -52,7 +54,7 @@ def create(
 ) -> int:
     """Create a cluster without HSMs, new or from a backup. It costs nothing until you add an HSM."""
     wanted = NewCluster(
-        subnets=subnets or tuple(session.hsmctl.context.subnets.values()),
+        subnets=subnets or tuple(session.connection.context.subnets.values()),
         hsm_type=hsm_type,
         mode=(mode or "").upper(),
         network_type=(network_type or "").upper(),
@@ -60,36 +62,38 @@ def create(
         tags=parse_tags(tags),
         backup=backup,
     )
-    return run_change(session, options, lambda: session.hsmctl.changes.plan_create(wanted, waivers))
+    return run_change(session, options, lambda: session.connection.use(Clusters).plan_create(wanted, waivers))
 
 
 @verb("delete", "hsmctl cluster delete cluster-a2b3c4d5e6f --confirm 3d4e5f", "hsmctl cluster delete --dry-run")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @override_options("--allow-no-backup")
 @changes
 def delete(session: Session, cluster: str | None, waivers: Waivers, options: ChangeOptions) -> int:
     """Delete a cluster that has no HSMs. Its backups stay."""
     return run_change(
-        session, options, lambda: session.hsmctl.changes.plan_delete(session.hsmctl.cluster.only(cluster), waivers)
+        session,
+        options,
+        lambda: session.connection.use(Clusters).plan_delete(session.connection.account.only(cluster), waivers),
     )
 
 
 @verb("wait", "hsmctl cluster wait --for active", "hsmctl cluster wait cluster-a2b3c4d5e6f --for deleted --timeout 20m")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--for", "state", type=click.Choice(_AWAITED), default="active", show_default=True, help="State to wait for."
 )
-@click.option("--deadline", type=Seconds(), default="60m", show_default=True, help="Time limit.")
+@timeout_option("60m")
 def wait(session: Session, cluster: str | None, state: str, deadline: float) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
-    service = session.hsmctl.cluster
-    found = service.only(cluster)
+    service = session.connection.use(ClusterSteps)
+    found = session.connection.account.only(cluster)
 
     def done(each: Cluster) -> bool:
         moving = any(hsm.state.endswith("in_progress") for hsm in each.hsms)
         return each.state == state and not moving
 
-    waited(session, service.waiting(found.cluster_id, done, deadline - session.lived()))
+    waited(session, service.waiting(found.cluster_id, done, deadline - session.age()))
     session.out.say(f"{found.cluster_id} is {state}")
     return ExitCode.OK
 
@@ -99,7 +103,7 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
     "hsmctl cluster tag cluster-a2b3c4d5e6f Name=orders owner=payments",
     "hsmctl cluster tag cluster-a2b3c4d5e6f a=b --dry-run",
 )
-@click.argument("cluster")
+@click.argument("cluster", type=CLUSTER_NAME)
 @click.argument("tags", nargs=-1, required=True, metavar="NAME=VALUE...")
 @changes
 def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOptions) -> int:
@@ -107,18 +111,20 @@ def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOp
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.changes.plan_tag(session.hsmctl.cluster.only(cluster), parse_tags(tags)),
+        lambda: session.connection.use(Clusters).plan_tag(session.connection.account.only(cluster), parse_tags(tags)),
     )
 
 
 @verb("untag", "hsmctl cluster untag cluster-a2b3c4d5e6f owner")
-@click.argument("cluster")
+@click.argument("cluster", type=CLUSTER_NAME)
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @changes
 def untag(session: Session, cluster: str, names: tuple[str, ...], options: ChangeOptions) -> int:
     """Remove tags from a cluster."""
     return run_change(
-        session, options, lambda: session.hsmctl.changes.plan_untag(session.hsmctl.cluster.only(cluster), names)
+        session,
+        options,
+        lambda: session.connection.use(Clusters).plan_untag(session.connection.account.only(cluster), names),
     )
 
 
@@ -127,7 +133,7 @@ def untag(session: Session, cluster: str, names: tuple[str, ...], options: Chang
     "hsmctl cluster modify cluster-a2b3c4d5e6f --retention 120",
     "hsmctl cluster modify cluster-a2b3c4d5e6f --type hsm2m.medium --dry-run",
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--retention", type=int, metavar="DAYS", help="Backup retention in days, 7 to 379.")
 @click.option("--type", "hsm_type", metavar="TYPE", help="Migrate all HSMs to this type, or roll back to the old one.")
 @override_options("--allow-unequal", "--allow-degraded")
@@ -145,10 +151,10 @@ def modify(
         raise UsageError("cluster modify", "give either --retention or --type", "--retention 120")
 
     def plan() -> Plan:
-        found = session.hsmctl.cluster.only(cluster)
+        found = session.connection.account.only(cluster)
         if retention is not None:
-            return session.hsmctl.changes.plan_retention(found, retention)
-        return session.hsmctl.changes.plan_migrate(found, hsm_type or "", waivers)
+            return session.connection.use(Clusters).plan_retention(found, retention)
+        return session.connection.use(Clusters).plan_migrate(found, hsm_type or "", waivers)
 
     return run_change(session, options, plan)
 

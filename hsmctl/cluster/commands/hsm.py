@@ -6,29 +6,30 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, run_change, waited
-from hsmctl.cli.safety_overrides import override_options
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, Seconds, verb
+from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View
-from hsmctl.cluster.clusters import all_active
 from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_rows, hsm_table
+from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.playbook import ClusterSteps, all_active
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.safety_checks import Waivers
 
 
 @verb("list", "hsmctl hsm list", "hsmctl hsm list cluster-a2b3c4d5e6f -o wide", "hsmctl hsm list -o name")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 def list_hsms(session: Session, cluster: str | None) -> int:
     """List the HSMs of a cluster, or of all clusters in the region."""
-    service = session.hsmctl.cluster
-    clusters = [service.show(cluster)] if cluster else service.list()
+    account = session.connection.account
+    clusters = [account.cluster(cluster)] if cluster else account.clusters()
     found = tuple(row for each in clusters for row in hsm_rows(each))
-    return session.show(LIST, found, region=session.hsmctl.aws.plane.region)
+    return session.show(LIST, found, region=session.connection.aws.plane.region)
 
 
 @verb("add", "hsmctl hsm add", "hsmctl hsm add cluster-a2b3c4d5e6f --zone eu-central-1b --zone eu-central-1c")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--zone",
     "zones",
@@ -52,8 +53,8 @@ def add_hsms(
         raise UsageError("hsm add", "--zone and --count exclude each other", "use one of them")
 
     def plan() -> Plan:
-        found = session.hsmctl.cluster.only(cluster)
-        return session.hsmctl.hsm.plan_add(found, zones or emptiest_zones(found, count or 1), waivers)
+        found = session.connection.account.only(cluster)
+        return session.connection.use(Hsms).plan_add(found, zones or emptiest_zones(found, count or 1), waivers)
 
     return run_change(session, options, plan)
 
@@ -63,8 +64,8 @@ def add_hsms(
     "hsmctl hsm remove hsm-aaaaaaaaaaa --confirm 3d4e5f",
     'hsmctl hsm remove 10.0.3.17 --cluster cluster-a2b3c4d5e6f --allow-outage "maintenance 4711" --dry-run',
 )
-@click.argument("hsms", nargs=-1, required=True)
-@click.option("--cluster", metavar="ID", help="Cluster id or name. Default: the only cluster.")
+@click.argument("hsms", type=Completed("hsm"), nargs=-1, required=True)
+@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-old-backup")
 @changes
 def remove_hsms(
@@ -74,7 +75,7 @@ def remove_hsms(
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.hsm.plan_remove(session.hsmctl.cluster.only(cluster), hsms, waivers),
+        lambda: session.connection.use(Hsms).plan_remove(session.connection.account.only(cluster), hsms, waivers),
     )
 
 
@@ -83,8 +84,8 @@ def remove_hsms(
     "hsmctl hsm replace hsm-aaaaaaaaaaa --confirm 3d4e5f",
     "hsmctl hsm replace hsm-aaaaaaaaaaa --keep-ip --dry-run",
 )
-@click.argument("hsm")
-@click.option("--cluster", metavar="ID", help="Cluster id or name. Default: the only cluster.")
+@click.argument("hsm", type=Completed("hsm"))
+@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
 @click.option(
     "--keep-ip", is_flag=True, help="Delete the old HSM first and reuse its IP address. Needs 3 other ACTIVE HSMs."
 )
@@ -96,19 +97,22 @@ def replace_hsm(
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
 
     def plan() -> Plan:
-        found = session.hsmctl.cluster.only(cluster)
-        return session.hsmctl.hsm.plan_replace(found, hsm, waivers, keep_ip=keep_ip)
+        found = session.connection.account.only(cluster)
+        return session.connection.use(Hsms).plan_replace(found, hsm, waivers, keep_ip=keep_ip)
 
     return run_change(session, options, plan)
 
 
 @verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m")
-@click.argument("cluster", required=False)
-@click.option("--deadline", type=Seconds(), default="60m", show_default=True, help="Time limit.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@timeout_option("60m")
 def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
     """Wait until every HSM of a cluster is ACTIVE."""
-    service = session.hsmctl.cluster
-    found = waited(session, service.waiting(service.only(cluster).cluster_id, all_active, deadline - session.lived()))
+    service = session.connection.use(ClusterSteps)
+    found = waited(
+        session,
+        service.waiting(session.connection.account.only(cluster).cluster_id, all_active, deadline - session.age()),
+    )
     return session.show(LIST, hsm_rows(found), region=found.region)
 
 

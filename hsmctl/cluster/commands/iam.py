@@ -11,8 +11,7 @@ from hsmctl.base.state_url import state_url
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement, policy
-from hsmctl.cluster.rules.iam_state import state_statements
+from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement, policy, state_statements
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
 
 

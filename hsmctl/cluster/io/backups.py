@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import cached_property
 from typing import Any
 
-from hsmctl.aws import answers
+from hsmctl.aws import control_plane as answers
 from hsmctl.aws.cluster import Backup
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict
+from hsmctl.connection import Service
 
 
-class AwsBackups:
-    """Implements Backups with cloudhsmv2."""
-
-    def __init__(self, region: Callable[[], str], client: Callable[[str], Any], changing: Callable[[], Any]) -> None:
-        """`client` makes a client for reading in a region, `changing` one for changes in this region."""
-        self._region = region
-        self._client = client
-        self._new_client_for_changes = changing
+class AwsBackups(Service):
+    """Changes to the backups of this region, and their copies in other regions."""
 
     def copy(self, backup_id: str, region: str) -> None:
         """Start a copy to another region; AWS does not return the id of the copy."""
@@ -50,7 +44,7 @@ class AwsBackups:
         """The backup's resource policy as JSON, or None; AWS can answer with an error if there is none."""
         try:
             with translated("cloudhsm:GetResourcePolicy"):
-                policy: str | None = self._client(self._region()).get_resource_policy(ResourceArn=arn).get("Policy")
+                policy: str | None = self.aws.client("cloudhsmv2").get_resource_policy(ResourceArn=arn).get("Policy")
         except Conflict:
             return None
         return policy
@@ -66,13 +60,13 @@ class AwsBackups:
 
     def shared(self) -> tuple[Backup, ...]:
         """The backups that other accounts share with this one."""
-        return self._described(self._region(), Shared=True)
+        return self._described(self.account.region, Shared=True)
 
     def _described(self, region: str, **asked: object) -> tuple[Backup, ...]:
         with translated(f"cloudhsm:DescribeBackups in {region}"):
-            found = pages(self._client(region).describe_backups, **asked)
+            found = pages(self.aws.client("cloudhsmv2", region).describe_backups, **asked)
             return tuple(answers.backup(raw) for page in found for raw in page["Backups"])
 
     @cached_property
     def _changes(self) -> Any:  # noqa: ANN401 - one client for all operations
-        return self._new_client_for_changes()
+        return self.aws.changing()

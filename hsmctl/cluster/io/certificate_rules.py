@@ -8,16 +8,28 @@ AWS KMS takes only 5000 characters as trust anchor of a key store, so a longer o
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from datetime import datetime
 from hashlib import sha256
 from itertools import pairwise
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
 
 from hsmctl.base.errors import Conflict
-from hsmctl.cluster.ports import CertificateSummary
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from cryptography import x509
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateSummary:
+    """The main fields of a certificate."""
+
+    subject: str
+    issuer: str
+    sha256: str
+    expires: datetime
+
 
 MOST_CERTIFICATES = 4
 MOST_BYTES = 16 * 1024
@@ -28,8 +40,13 @@ _BITS = (2048, 3072, 4096)
 _HASHES = ("sha224", "sha256", "sha384", "sha512")
 
 
-class X509Checker:
-    """Implements CertificateChecker with `cryptography`."""
+class CertificateChecker:
+    """Reads and checks certificates and CSRs in PEM."""
+
+    @classmethod
+    def of(cls, _: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls()
 
     def fingerprint(self, document: str) -> str:
         """The SHA-256, in hex, of a CSR or a certificate as DER.

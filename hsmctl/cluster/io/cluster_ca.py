@@ -1,9 +1,10 @@
-"""Checks that a CA certificate issued a cluster's certificate, and when it expires."""
+"""Checks that a CA certificate issued a cluster's certificate, and when that expires."""
 
 from __future__ import annotations
 
 from datetime import datetime
 from pathlib import Path
+from typing import Self
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -12,20 +13,34 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.pem import read_certificates
+from hsmctl.connection import Connection
 
 
 class CustomerCas:
     """Implements ClusterCas; `path` is the context's customer CA, or None."""
 
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(connection.context.customer_ca)
+
     def __init__(self, path: Path | None) -> None:
         self._path = path
 
     def ends(self, certificate: str, cluster: Cluster) -> datetime:
-        """When the CA certificate expires; raises Conflict if it did not issue the cluster's certificate."""
+        """When the CA of a cluster expires.
+
+        Raises:
+            Conflict: it is not a certificate, or not the cluster's CA.
+        """
         return issuing_ca(certificate, cluster, "hsmctl client install-ca HOST").not_valid_after_utc
 
     def own(self, path: str = "") -> str:
-        """The customer CA's certificate (PEM) from this file, or from the file that the context names."""
+        """The customer CA from a file on this machine, or from the context, in PEM.
+
+        Raises:
+            Conflict: no file is given or configured, or it cannot be read.
+        """
         place = Path(path) if path else self._path
         if place is None:
             raise Conflict(

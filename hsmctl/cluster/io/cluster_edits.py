@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
 from hsmctl.aws.errors import translated
+from hsmctl.connection import Service
 
 
-class AwsClusterEdits:
+class AwsClusterEdits(Service):
     """Implements ClusterEdits with cloudhsmv2; a change is sent once."""
-
-    def __init__(self, client: Callable[[], Any]) -> None:
-        """`client` makes the client; no request is sent yet."""
-        self._new_client = client
 
     def keep_backups(self, cluster_id: str, days: int) -> None:
         """Change the backup retention."""
@@ -40,4 +37,4 @@ class AwsClusterEdits:
 
     @cached_property
     def _client(self) -> Any:  # noqa: ANN401 - one client for all operations
-        return self._new_client()
+        return self.aws.changing()

@@ -1,14 +1,21 @@
-"""Checks that the customer CA's certificate, which the context names, issued the cluster's certificate."""
+"""Checks that the customer CA's certificate, which the context names, is at hand."""
 
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Self
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.connection import Connection
 
 
 class FileCustomerCa:
-    """Implements CustomerCa with a PEM file."""
+    """The customer CA's certificate that the context names."""
+
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(connection.context.customer_ca)
 
     def __init__(self, path: Path | None) -> None:
         """`path` is the context's customer_ca, or None; the file is read later."""

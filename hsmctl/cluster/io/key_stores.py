@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import cached_property
 from typing import Any
 
 from hsmctl.aws.errors import translated
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
+from hsmctl.connection import Service
 
 
-class AwsKeyStores:
-    """Implements KeyStores with kms:DescribeCustomKeyStores."""
-
-    def __init__(self, client: Callable[[], Any]) -> None:
-        """`client` makes the client; no request is sent yet."""
-        self._new_client = client
+class AwsKeyStores(Service):
+    """KMS custom key stores of the account in this region."""
 
     def all(self) -> tuple[KeyStore, ...]:
         """All key stores that use a CloudHSM cluster; external key stores are left out.
@@ -28,15 +23,11 @@ class AwsKeyStores:
         asked: dict[str, Any] = {}
         with translated("kms:DescribeCustomKeyStores"):
             while True:
-                answer = self._client.describe_custom_key_stores(**asked)
+                answer = self.aws.client("kms").describe_custom_key_stores(**asked)
                 found += [_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
                 if not answer.get("Truncated"):
                     return tuple(found)
                 asked["Marker"] = answer["NextMarker"]
-
-    @cached_property
-    def _client(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
-        return self._new_client()
 
 
 def _store(raw: dict[str, Any]) -> KeyStore:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, timedelta
-from functools import cached_property
 from itertools import islice
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
-from hsmctl.aws.metric_values import Sample, Samples
-from hsmctl.base.ports import Clock
+from hsmctl.aws.metrics import Sample, Samples
+from hsmctl.connection import Service
 
 NAMESPACE = "AWS/CloudHSM"
 _MINUTE, _DAY = 60, 86_400
@@ -19,13 +18,8 @@ _MOST_QUERIES = 500
 """The limit of one GetMetricData."""
 
 
-class AwsMetrics:
+class AwsMetrics(Service):
     """Implements Metrics with cloudwatch:GetMetricData."""
-
-    def __init__(self, client: Callable[[], Any], clock: Clock) -> None:
-        """`client` makes the client; no request is sent yet."""
-        self._new_client = client
-        self._clock = clock
 
     def samples(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, span: timedelta) -> Samples:
         """The values of a metric of these HSMs during the last `span`, oldest first.
@@ -45,7 +39,7 @@ class AwsMetrics:
 
     def _read(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
         names = {f"m{place}": hsm_id for place, hsm_id in enumerate(hsms)}
-        now, period = self._clock.now(), _DAY if span.total_seconds() > _DAY else _MINUTE
+        now, period = self.clock.now(), _DAY if span.total_seconds() > _DAY else _MINUTE
         asked: dict[str, Any] = {
             "MetricDataQueries": [_query(name, hsms[hsm], hsm, metric, period) for name, hsm in names.items()],
             "StartTime": now - span,
@@ -54,14 +48,10 @@ class AwsMetrics:
         }
         found: dict[str, list[Sample]] = {}
         with translated("cloudwatch:GetMetricData"):
-            for page in pages(self._client.get_metric_data, **asked):
+            for page in pages(self.aws.client("cloudwatch").get_metric_data, **asked):
                 for result in page["MetricDataResults"]:
                     found.setdefault(names[result["Id"]], []).extend(_samples(result))
         return {name: sorted(values, key=lambda sample: sample.at) for name, values in found.items()}
-
-    @cached_property
-    def _client(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
-        return self._new_client()
 
 
 def _query(name: str, cluster_id: str, hsm_id: str, metric: str, period: int) -> dict[str, Any]:

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, ClusterSubnet, Quota
+from hsmctl.connection import Service
 
 _CLUSTERS, _HSMS = "L-4B16B391", "L-95BA35D1"
 """Service Quotas' codes for clusters and HSMs per region and account."""
 
 
-class AwsClusterPlacement:
-    """Implements Grounds with EC2 and Service Quotas."""
-
-    def __init__(self, client: Callable[[str], Any]) -> None:
-        """`client` makes the client of a service; no request is sent yet."""
-        self._client = client
+class AwsClusterPlacement(Service):
+    """The subnets and the quota that limit where a cluster can be created."""
 
     def subnets(self, ids: Sequence[str]) -> tuple[ClusterSubnet, ...]:
         """The subnets with these ids; unknown ids are left out.
@@ -30,25 +27,25 @@ class AwsClusterPlacement:
         # A filter leaves out unknown ids; with SubnetIds the whole request would fail.
         chosen = [{"Name": "subnet-id", "Values": list(ids)}]
         with translated("ec2:DescribeSubnets"):
-            answer = self._client("ec2").describe_subnets(Filters=chosen)
+            answer = self.aws.client("ec2").describe_subnets(Filters=chosen)
         return tuple(_subnet(raw) for raw in answer["Subnets"])
 
-    def quota(self) -> Quota:
-        """The account's quota of clusters in this region."""
-        return self._quota(_CLUSTERS, "clusters", DOCUMENTED_CLUSTERS)
+    def quota(self, region: str | None = None) -> Quota:
+        """The account's quota of clusters in this region; the documented default if Service Quotas gives none."""
+        return self._quota(_CLUSTERS, "clusters", DOCUMENTED_CLUSTERS, region)
 
-    def hsm_quota(self) -> Quota:
-        """The account's quota of HSMs in this region."""
-        return self._quota(_HSMS, "hsms", DOCUMENTED_HSMS)
+    def hsm_quota(self, region: str | None = None) -> Quota:
+        """The account's quota of HSMs in a region, by default the context's."""
+        return self._quota(_HSMS, "hsms", DOCUMENTED_HSMS, region)
 
-    def _quota(self, code: str, name: str, default: int) -> Quota:
+    def _quota(self, code: str, name: str, default: int, region: str | None) -> Quota:
         """A quota of the account; the documented default if Service Quotas gives none.
 
         The service code `cloudhsm` is UNCONFIRMED; if it is wrong, the documented default is used.
         """
         try:
             with translated("servicequotas:ListServiceQuotas"):
-                answer = self._client("service-quotas").list_service_quotas(ServiceCode="cloudhsm")
+                answer = self.aws.client("service-quotas", region).list_service_quotas(ServiceCode="cloudhsm")
         except HsmctlError:
             return Quota(default, documented=True)
         for raw in answer.get("Quotas", ()):

@@ -15,6 +15,18 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
 
+
+class BackupAction(StrEnum):
+    """The steps that change backups; the journal stores these words."""
+
+    COPY_BACKUP = "copy-backup"
+    WAIT_COPY = "wait-copy"
+    DELETE_BACKUP = "delete-backup"
+    RESTORE_BACKUP = "restore-backup"
+    RETAIN_BACKUP = "retain-backup"
+    SHARE_BACKUP = "share-backup"
+
+
 CAN_BE_DELETED = "backup-spare"
 """Key of the precondition that a backup can be deleted."""
 
@@ -59,7 +71,7 @@ def can_be_deleted(backup: Backup, backups: Sequence[Backup], cluster: Cluster |
         holds=not against,
         inputs={"backup": backup.backup_id},
         why=against or "a newer backup is READY",
-        way_out="delete an older backup instead: hsmctl backup list",
+        fix="delete an older backup instead: hsmctl backup list",
     )
 
 
@@ -83,7 +95,7 @@ def is_ready(backup: Backup) -> Precondition:
         problem=f"{backup.backup_id} is not READY",
         holds=backup.state is BackupState.READY,
         why=f"it is {backup.state}",
-        way_out=f"hsmctl backup restore {backup.backup_id}"
+        fix=f"hsmctl backup restore {backup.backup_id}"
         if backup.state is BackupState.PENDING_DELETION
         else "hsmctl backup list",
     )

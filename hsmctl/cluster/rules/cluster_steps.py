@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 
 from hsmctl.base.text_format import counted
-from hsmctl.change.rules.plan import Action, Effect, Step
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.cluster.rules.actions import ClusterAction
 
 DESCRIBES = ("cloudhsm:DescribeClusters",)
 _CREATES = (
@@ -45,7 +46,7 @@ def create_cluster_step(new: NewCluster) -> Step:
         "source_backup": new.backup,
     }
     return Step(
-        action=Action.CREATE_CLUSTER,
+        action=ClusterAction.CREATE_CLUSTER,
         says=f"create a cluster ({new.hsm_type}, {new.mode}) in {counted(len(new.subnets), 'subnet')}",
         inputs={"hsm_type": new.hsm_type, "mode": new.mode, "subnets": " ".join(new.subnets)}
         | {f"tag:{name}": value for name, value in new.tags.items()}
@@ -57,7 +58,7 @@ def create_cluster_step(new: NewCluster) -> Step:
 def wait_cluster_step(*states: str, says: str = "") -> Step:
     """Wait until the cluster has one of these states."""
     return Step(
-        action=Action.WAIT_CLUSTER,
+        action=ClusterAction.WAIT_CLUSTER,
         says=says or f"wait until the cluster is {states[0].upper()}",
         effect=Effect.WAIT,
         inputs={"state": " ".join(states)},

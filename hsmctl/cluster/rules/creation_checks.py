@@ -96,7 +96,7 @@ def subnet_checks(
         fix = "--network-type IPV4, or add an IPv6 prefix to the subnet"
         checks.append(("each subnet has an IPv6 prefix", "a subnet has no IPv6 prefix", without, fix))
     return tuple(
-        Precondition(what=what, problem=problem, holds=not against, why=", ".join(against), way_out=fix)
+        Precondition(what=what, problem=problem, holds=not against, why=", ".join(against), fix=fix)
         for what, problem, against, fix in checks
     )
 
@@ -109,7 +109,7 @@ def quota_check(clusters: int, quota: Quota) -> Precondition:
         problem="the account's cluster quota is used up",
         holds=quota.documented or clusters < quota.value,
         why=f"{clusters} of {quota.value} clusters ({whose})",
-        way_out="request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
+        fix="request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
     )
 
 
@@ -121,6 +121,6 @@ def zones_check(subnets: Sequence[ClusterSubnet]) -> Precondition:
         problem="the cluster could have HSMs in one zone only",
         holds=len(zones) >= 2,
         why=", ".join(zones),
-        way_out="add a --subnet in another zone (impossible later), or --allow-single-az REASON",
+        fix="add a --subnet in another zone (impossible later), or --allow-single-az REASON",
         waiver="--allow-single-az",
     )

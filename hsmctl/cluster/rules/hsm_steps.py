@@ -13,7 +13,8 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.operation import OperationFailed
-from hsmctl.change.rules.plan import Action, Effect, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
 USUAL_HSM = timedelta(minutes=6)
@@ -54,7 +55,7 @@ def create_step(
     """CreateHsm in a zone that has `wanted` HSMs afterwards; the result `name` holds the new id."""
     at = f" at {address}" if address else ""
     return Step(
-        action=Action.CREATE_HSM,
+        action=ClusterAction.CREATE_HSM,
         says=f"create an HSM in {zone}{at}",
         inputs={"zone": zone, "wanted": str(wanted), "name": name} | ({"address": address} if address else {}),
         states=frozenset({cluster.state}),
@@ -66,7 +67,7 @@ def create_step(
 def wait_step(zone: str, wanted: int, name: str) -> Step:
     """Wait until a zone has `wanted` ACTIVE HSMs."""
     return Step(
-        action=Action.WAIT_HSM,
+        action=ClusterAction.WAIT_HSM,
         says="wait until the HSM is ACTIVE",
         effect=Effect.WAIT,
         inputs={"zone": zone, "wanted": str(wanted), "name": name},
@@ -78,7 +79,7 @@ def wait_step(zone: str, wanted: int, name: str) -> Step:
 def compare_counts_step(cluster: Cluster) -> Step:
     """Wait until all ACTIVE HSMs have held the same number of token keys for some time."""
     return Step(
-        action=Action.WAIT_COUNTS,
+        action=ClusterAction.WAIT_COUNTS,
         says="wait until all HSMs hold the same number of token keys",
         effect=Effect.WAIT,
         inputs={"cluster": cluster.cluster_id},
@@ -161,7 +162,7 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
 def _deleting(hsm: Hsm, inputs: Mapping[str, str], preconditions: tuple[Precondition, ...]) -> Step:
     states = {ClusterState.ACTIVE, ClusterState.UNINITIALIZED, ClusterState.INITIALIZED, ClusterState.DEGRADED}
     return Step(
-        action=Action.DELETE_HSM,
+        action=ClusterAction.DELETE_HSM,
         says=f"delete {hsm.hsm_id} in {hsm.zone}",
         effect=Effect.DESTROY,
         inputs={**inputs, "address": hsm.address or ""},
@@ -173,7 +174,7 @@ def _deleting(hsm: Hsm, inputs: Mapping[str, str], preconditions: tuple[Precondi
 
 def _leaving(hsm: Hsm, inputs: Mapping[str, str]) -> Step:
     return Step(
-        action=Action.WAIT_GONE,
+        action=ClusterAction.WAIT_GONE,
         says=f"wait until {hsm.hsm_id} is deleted",
         effect=Effect.WAIT,
         inputs=dict(inputs),

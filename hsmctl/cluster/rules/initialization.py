@@ -7,6 +7,7 @@ because CloudHSM makes a new CSR when it replaces the first HSM: the old signatu
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -15,6 +16,11 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import DESCRIBES
+from hsmctl.state.rules.initialization import Initialization
 
 SHORT_ANCHOR = timedelta(days=5 * 365)
 """A trust anchor that ends earlier gets a warning; AWS's guide makes one for 3652 days (initialize-cluster)."""
@@ -37,30 +43,6 @@ class InitializationStep(StrEnum):
     """Not activated yet: anyone who can connect to the HSM can set the first admin's password."""
     ACTIVE = "active"
     OTHER = "other"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Initialization:
-    """The stored progress of one cluster's initialization."""
-
-    cluster_id: str
-    csr_sha256: str = ""
-    """SHA-256 of the CSR that was fetched."""
-    verified_sha256: str = ""
-    """SHA-256 of the CSR whose hardware was verified, or accepted without verification."""
-    statements: tuple[str, ...] = ()
-    """What was verified, one sentence each."""
-    unverified: str = ""
-    """Why the hardware was not verified; the cluster stays marked UNVERIFIED."""
-    signed_csr_sha256: str = ""
-    """SHA-256 of the CSR that was signed."""
-    signed_sha256: str = ""
-    """SHA-256 of the signed cluster certificate."""
-    anchor_sha256: str = ""
-    """SHA-256 of the trust anchor, the customer CA's certificate."""
-    signed_by: str = ""
-    """Description of the CA that signed it."""
-    submitted_at: datetime | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,3 +146,53 @@ def expiry_warnings(end: datetime, now: datetime) -> tuple[str, ...]:
         return ()
     days = counted((end - now).days, "day")
     return (f"the trust anchor expires on {end:%Y-%m-%d}, in {days}, and can never be replaced",)
+
+
+def fetch_step() -> Step:
+    """Wait for the CSR of the first HSM."""
+    return Step(
+        action=ClusterAction.WAIT_CSR,
+        says="fetch the CSR and the certificates",
+        effect=Effect.WAIT,
+        permissions=DESCRIBES,
+    )
+
+
+def verify_step(identity: Mapping[str, str]) -> Step:
+    """Check the hardware, unless `identity` says to skip that."""
+    says = "skip the hardware check (UNVERIFIED)" if "skip" in identity else "verify both hardware certificate chains"
+    return Step(action=ClusterAction.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity)
+
+
+def verify_uses(step: Step) -> Uses:
+    """The root certificates of a hardware check."""
+    if "skip" in step.inputs:
+        return Uses()
+    return Uses(files=tuple(step.inputs.values())) if step.inputs else Uses(settings=("hardware_roots",))
+
+
+def sign_step(named: Mapping[str, str], words: str) -> Step:
+    """Sign with the CA that `named` selects and `words` describe."""
+    return Step(action=ClusterAction.SIGN_CSR, says=f"sign the HSM's CSR: {words}", effect=Effect.WAIT, inputs=named)
+
+
+def sign_uses(step: Step) -> Uses:
+    """The files or the token of the CA that signs."""
+    named = step.inputs
+    key = () if "token" in named else ("key",)
+    return Uses(
+        files=tuple(named.get(name, "") for name in (*key, "certificate", "passphrase_file", "signed", "anchor")),
+        tokens=(named.get("token", ""),),
+        settings=("customer_ca",) if named.get("ca") == "context" else (),
+    )
+
+
+def submit_step() -> Step:
+    """Initialize the cluster, which cannot be undone."""
+    return Step(
+        action=ClusterAction.INITIALIZE,
+        says="send the signed certificate and the trust anchor to AWS",
+        effect=Effect.DESTROY,
+        states=frozenset({ClusterState.UNINITIALIZED}),
+        permissions=("cloudhsm:InitializeCluster",),
+    )

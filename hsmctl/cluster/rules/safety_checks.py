@@ -12,11 +12,12 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Grade, Outcome
-from hsmctl.change.rules.hold import Hold
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.storage import Hold
 
 MOST_FRESH = timedelta(hours=26)
 """Maximum age of the newest backup: AWS takes one at least every 24 hours (user guide, backups)."""
@@ -72,7 +73,7 @@ def settled(cluster: Cluster) -> Precondition:
         problem="an HSM is being added or removed",
         holds=not moving,
         why=", ".join(f"{hsm.hsm_id} is {hsm.state}" for hsm in moving),
-        way_out=f"hsmctl hsm wait {cluster.cluster_id}",
+        fix=f"hsmctl hsm wait {cluster.cluster_id}",
     )
 
 
@@ -83,7 +84,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
         what="the cluster is not on hold",
         problem="the cluster is on hold",
         holds=False,
-        way_out=f"hsmctl sync hold release {cluster_id} --reason TEXT",
+        fix=f"hsmctl sync hold release {cluster_id} --reason TEXT",
     )
     if isinstance(hold, Failed):
         return unreadable(base, hold)
@@ -101,11 +102,11 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
         problem="a KMS key store needs these HSMs",
         holds=False,
         inputs=leaving.inputs,
-        way_out="keep two ACTIVE HSMs in two zones, or delete the key store",
+        fix="keep two ACTIVE HSMs in two zones, or delete the key store",
     )
     if isinstance(stores, Failed):
         unread = unreadable(base, stores)
-        return replace(unread, way_out="allow kms:DescribeCustomKeyStores in IAM: hsmctl iam policy scaler")
+        return replace(unread, fix="allow kms:DescribeCustomKeyStores in IAM: hsmctl iam policy scaler")
     linked = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
     named = ", ".join(f"{store.name} is linked and {store.state}" for store in linked)
     harmless = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
@@ -124,7 +125,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=count >= 2 or not leaving.takes_active(cluster),
         inputs=leaving.inputs,
         why=f"{count} would remain" if count < 2 else f"{count} remain",
-        way_out="--allow-outage REASON",
+        fix="--allow-outage REASON",
         waiver="--allow-outage",
     )
 
@@ -140,7 +141,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=after >= min(2, before) or after == 0,
         inputs=leaving.inputs,
         why=f"in {after} of {max(before, after)} zones",
-        way_out="--allow-single-az REASON",
+        fix="--allow-single-az REASON",
         waiver="--allow-single-az",
     )
 
@@ -152,7 +153,7 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         what=f"a READY backup is younger than {MOST_FRESH.total_seconds() / 3600:.0f} h",
         problem=f"no READY backup is younger than {MOST_FRESH.total_seconds() / 3600:.0f} h",
         holds=False,
-        way_out=f"wait for the next one, AWS takes one every 24 h (hsmctl backup list {cluster.cluster_id}), "
+        fix=f"wait for the next one, AWS takes one every 24 h (hsmctl backup list {cluster.cluster_id}), "
         "or --allow-old-backup REASON",
         waiver="--allow-old-backup",
     )
@@ -172,7 +173,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
         what="a READY backup of the cluster exists",
         problem="the cluster has no READY backup",
         holds=False,
-        way_out="--allow-no-backup REASON, if its keys can be lost forever",
+        fix="--allow-no-backup REASON, if its keys can be lost forever",
         waiver="--allow-no-backup",
     )
     if isinstance(backups, Failed):
@@ -190,7 +191,7 @@ def ca_located(found: Outcome[str]) -> Precondition:
         what="the customer CA's certificate is available",
         holds=False,
         grade=Grade.PROVED,
-        way_out="set customer_ca in the context to its file: clients of a restored cluster need it",
+        fix="set customer_ca in the context to its file: clients of a restored cluster need it",
     )
     return unreadable(base, found) if isinstance(found, Failed) else replace(base, holds=True, why=found.value)
 
@@ -205,7 +206,7 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
         problem="an HSM is degraded or unhealthy",
         holds=not sick,
         inputs=leaving.inputs,
-        way_out="wait until CloudHSM has replaced it, or --allow-degraded REASON",
+        fix="wait until CloudHSM has replaced it, or --allow-degraded REASON",
         waiver="--allow-degraded",
     )
     if isinstance(unhealthy, Failed):
@@ -242,3 +243,75 @@ def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
 def unreadable(base: Precondition, failed: Failed) -> Precondition:
     """The check with the result unknown, because its data could not be read."""
     return replace(base, holds=False, unknown=True, why=f"unknown: {failed.error}")
+
+
+def equal_counts(active: Collection[str], samples: Outcome[Samples], span: timedelta) -> Precondition:
+    """All ACTIVE HSMs reported the same number of token keys during `span`."""
+    base = Precondition(
+        key=SafetyCheck.COUNTS,
+        what="all ACTIVE HSMs hold the same number of token keys",
+        problem="the HSMs hold different numbers of token keys",
+        holds=False,
+        grade=Grade.INFERRED,
+        fix="wait until CloudHSM has copied the keys (hsmctl sync check), or --allow-unequal REASON",
+        waiver="--allow-unequal",
+    )
+    if len(active) < 2:
+        return replace(base, holds=True, why="there is only one HSM")
+    if isinstance(samples, Failed):
+        return unreadable(base, samples)
+    return _compared(base, active, samples.value, span)
+
+
+def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -> Precondition:
+    """No removed HSM holds more token keys than the remaining ones: it would hold the last copy of some keys.
+
+    This can be waived only if the keys could not be counted, never if the counts show a last copy.
+    """
+    base = Precondition(
+        key=SafetyCheck.MOST_KEYS,
+        what="no removed HSM holds more token keys than the remaining ones",
+        problem="an HSM to be removed holds more token keys than the remaining ones",
+        holds=False,
+        grade=Grade.INFERRED,
+        inputs=leaving.inputs,
+        fix="remove another HSM first: hsmctl hsm list",
+    )
+    with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
+    # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
+    stays = remaining_hsms(cluster, leaving.hsm_ids) or sorted(with_keys - leaving.hsm_ids)
+    if not stays:
+        return replace(base, holds=True, why="no HSM remains")
+    uncounted = replace(base, waiver="--allow-unequal")
+    if isinstance(samples, Failed):
+        return unreadable(uncounted, samples)
+    last = {name: values[-1].value for name, values in samples.value.items() if values}
+    goes = sorted(with_keys & leaving.hsm_ids)
+    if not goes:
+        return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
+    unseen = [name for name in (*goes, *stays) if name not in last]
+    if unseen:
+        return replace(uncounted, unknown=True, why=f"unknown: CloudWatch has no key count of {', '.join(unseen)}")
+    most = max(last[name] for name in stays)
+    richer = [f"{name} holds {last[name]:.0f}" for name in goes if last[name] > most]
+    return replace(base, holds=not richer, why=f"{', '.join(richer)}, the others {most:.0f}" if richer else "")
+
+
+def _compared(base: Precondition, active: Collection[str], samples: Samples, span: timedelta) -> Precondition:
+    unseen = sorted(name for name in active if not samples.get(name))
+    if unseen:
+        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count of {', '.join(unseen)}")
+    moments: dict[datetime, set[float]] = {}
+    for name in active:
+        for sample in samples[name]:
+            moments.setdefault(sample.at, set()).add(sample.value)
+    apart = max((at for at, values in moments.items() if len(values) > 1), default=None)
+    last = {name: samples[name][-1].value for name in sorted(active)}
+    if apart is None and len(set(last.values())) == 1:
+        return replace(base, holds=True, why=f"{next(iter(last.values())):.0f} each, for {_minutes(span)}")
+    counts = ", ".join(f"{name} {count:.0f}" for name, count in last.items())
+    return replace(base, why=f"the counts differed within the last {_minutes(span)}: {counts}")
+
+
+def _minutes(span: timedelta) -> str:
+    return f"{span.total_seconds() / 60:.0f} min"

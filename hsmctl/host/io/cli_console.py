@@ -10,26 +10,31 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from functools import cached_property
+from typing import TYPE_CHECKING
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
-from hsmctl.base.ports import Clock
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import shell_word
-from hsmctl.host.cli_ports import LoginGate, SigningKey
+from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
-from hsmctl.host.io.cli_output import CliAnswer
+from hsmctl.host.io.cli_answers import CliAnswer
 from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
 from hsmctl.host.io.cli_session import CliSession
-from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients, TerminalHosts
+from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken
 from hsmctl.host.rules.user import UNACTIVATED, HsmInfo, HsmUser, Role, check_may_log_in, find
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.client_hosts import HostConnections
 
 SECONDS = 150.0
 """The time limit for one command. The key availability check alone takes up to 87 s (measured)."""
@@ -38,18 +43,24 @@ SECONDS = 150.0
 class CliConsoles:
     """The client hosts of the context with cloudhsm-cli."""
 
-    def __init__(self, hosts: TerminalHosts, entries: Sequence[ClientEntry], gate: LoginGate, clock: Clock) -> None:
+    def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], gate: LoginGate, clock: Clock) -> None:
         self._clients = ContextClients(hosts, entries, clock)
         self._gate = gate
         self._clock = clock
 
     def names(self) -> tuple[str, ...]:
-        """The names of the hosts, in the order of the context."""
+        """The names of the hosts, in the order of the context; `local` is this machine."""
         return self._clients.names()
 
     @contextmanager
     def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[CliConsole]:
-        """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration."""
+        """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration.
+
+        Raises:
+            Conflict: no such host, no cloudhsm-cli on it, or the cluster is not in its configuration.
+            Denied: its host key is unknown, changed or revoked, or it refused the login.
+            Unreachable: it did not answer.
+        """
         with self._clients.connected(host) as client, ExitStack() as stack:
             yield CliConsole(client, cluster_id, self._gate, self._clock, stack, config)
 
@@ -84,7 +95,10 @@ class CliConsole:
         return read.anchors(self._run("cluster mtls list-trust-anchors"))
 
     def quorum(self) -> tuple[Mapping[str, int | None], Sequence[QuorumToken] | None]:
-        """The approvals that each service needs, and the open tokens; None if they are not listed without a login."""
+        """The approvals that each service needs, and the open tokens.
+
+        No approvals are 0. None stands for a value about which HSMs disagree, and for tokens that are not listed.
+        """
         values = read.quorum_values(self._run("quorum token-sign list-quorum-values"))
         return values, read.open_tokens(self._run)
 
@@ -93,7 +107,11 @@ class CliConsole:
         return self._configuration
 
     def activate(self, password: Secret) -> None:
-        """Set the password of the first admin."""
+        """Set the password of the first admin, which makes the cluster ACTIVE.
+
+        Raises:
+            Conflict: the cluster is activated already.
+        """
         if all(user.role != UNACTIVATED for user in self.users()):
             raise Conflict(f"{self._cluster_id} is activated already", "its admin has a password", "hsmctl user list")
         with self._conversation() as conversation:
@@ -101,15 +119,22 @@ class CliConsole:
 
     @contextmanager
     def login(self, login: Login, role: Role, factor: SigningKey | None = None) -> Iterator[CliSession]:
-        """Log in."""
+        """Log in. The session and its tokens end with the context.
+
+        `factor` is the MFA key. A user with MFA cannot log in without it.
+
+        Raises:
+            Denied: the password was not sent: the user is locked or differs between HSMs, or it was refused before.
+            PinRefused: the cluster refused the password.
+        """
         user = find(self.users(), login.user)
         check_may_log_in(user, role)
         if user.mfa and factor is None:
             raise Denied(f"user {user.name}", "it uses MFA", "give its private key: --admin-key FILE")
         with self._conversation() as conversation:
             session = CliSession(conversation, self._files, login.user)
-            realm = Replica(name=self.host, realm=self._cluster_id)
-            with self._gate(realm, login, self._clock.monotonic() + SECONDS):
+            replica = Replica(name=self.host, cluster_id=self._cluster_id)
+            with self._gate(replica, login, self._clock.monotonic() + SECONDS):
                 _log_in(session, login, role, factor)
             yield session
 
@@ -165,3 +190,44 @@ def _log_in(session: CliSession, login: Login, role: Role, factor: SigningKey | 
     except HsmctlError as error:
         why = f"{error.why}; attempts left: unknown"
         raise PinRefused(f"user {login.user}", why, "check whether it is locked: hsmctl user list") from error
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsoleChooser:
+    """The client hosts with cloudhsm-cli."""
+
+    consoles: CliConsoles
+
+    @contextmanager
+    def open(self, cluster_id: str, host: str | None = None) -> Iterator[CliConsole]:
+        """Open cloudhsm-cli on this host, or on the first host of the context that answers.
+
+        Raises:
+            Conflict: the context has no client host, or the host has no cloudhsm-cli.
+            Unreachable: no host answered.
+            Denied: a host key or a login was refused. Then no other host is tried.
+        """
+        names = (host,) if host else self.consoles.names()
+        if not names:
+            raise Conflict(
+                "no client host",
+                "users, quorum and policies of a cluster can only be read through cloudhsm-cli",
+                'add [[context.NAME.clients]] with host = "…", or with name = "local" for this machine',
+            )
+        with ExitStack() as stack:
+            yield self._first(stack, names, cluster_id)
+
+    def speaker(self, cluster_id: str) -> str:
+        """The name of the first client host that answers; raises the errors of `open`."""
+        with self.open(cluster_id) as console:
+            return console.host
+
+    def _first(self, stack: ExitStack, names: tuple[str, ...], cluster_id: str) -> CliConsole:
+        """Open the first host that answers. Errors are ignored, except those of the last host."""
+        *others, last = names
+        for name in others:
+            try:
+                return stack.enter_context(self.consoles.open(name, cluster_id))
+            except (Unreachable, Conflict):
+                continue
+        return stack.enter_context(self.consoles.open(last, cluster_id))

@@ -9,10 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, Unreachable
-from hsmctl.base.ports import Clock
 from hsmctl.base.secret import Secret
-from hsmctl.host.io.cli_output import CliAnswer, answer, cleaned, envelopes
+from hsmctl.host.io.cli_answers import CliAnswer, answer, cleaned, envelopes
 from hsmctl.host.io.terminal import Terminal
 
 Reply = Secret | Callable[[], str]

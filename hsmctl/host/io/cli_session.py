@@ -14,7 +14,7 @@ from typing import Any
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import printable
-from hsmctl.host.cli_ports import Approval, SigningKey
+from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, CliDialog, Reply
 from hsmctl.host.io.host_files import HostFiles
@@ -23,7 +23,7 @@ from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.token.ports import Login
+from hsmctl.token.login import Login
 
 _PAGE = 1000
 """Keys on one page. The maximum of cloudhsm-cli is not documented (UNCONFIRMED; others use 1000)."""
@@ -61,14 +61,14 @@ class CliSession:
         self._conversation.ask(f"user delete --username {name} --role {role}{self._approved(approval)}")
 
     def change_password(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
-        """Set the password, which also unlocks the user."""
+        """Set the password. This unlocks the user and ends the quorum registration of a user with MFA."""
         words = f"user change-password --username {name} --role {role}{self._approved(approval)}"
         self._conversation.ask(words, {PASSWORD: password})
 
     def register_mfa(
         self, name: str, role: Role, password: Secret, factor: SigningKey, approval: Approval | None = None
     ) -> None:
-        """Enable MFA. The key signs one token for each HSM."""
+        """Enable MFA. The key signs one token for each HSM; the password is set at the same time."""
         token, key = self._files.fresh(), self._files.put(factor.public_key)
         self._conversation.ask(
             f"user change-mfa token-sign --username {name} --role {role} --token {token}{self._approved(approval)}",
@@ -76,17 +76,17 @@ class CliSession:
         )
 
     def deregister_mfa(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
-        """Disable MFA."""
+        """Disable MFA. The password is set at the same time, and a quorum registration ends."""
         words = f"user change-mfa token-sign --username {name} --role {role} --deregister"
         self._conversation.ask(words + self._approved(approval), {PASSWORD: password})
 
     def register_approver(self, factor: SigningKey) -> None:
-        """Register the logged-in admin as an approver."""
+        """Register the logged-in admin as an approver with this key."""
         signed, key = self._signed(self._generated("registration"), factor), self._files.put(factor.public_key)
         self._conversation.ask(f"user change-quorum token-sign register --public-key {key} --signed-token {signed}")
 
     def new_token(self, service: QuorumTopic) -> Approval:
-        """Create a token to be signed."""
+        """Create a token to be signed. It is valid for one operation, in this session."""
         return _token_file(self._files.read(self._generated(service)))
 
     def set_quorum_value(self, service: QuorumTopic, value: int, approval: Approval | None = None) -> None:
@@ -125,7 +125,10 @@ class CliSession:
         self._conversation.ask(f"cluster mtls set-enforcement --level {level}{self._approved(approval)}")
 
     def keys(self, only: Mapping[str, str] | None = None) -> tuple[tuple[ReportedKey, ...], int | None]:
-        """The keys that the user can see, filtered by attributes, and their number as the service reports it."""
+        """The keys that the user can see, and their number as the service reports it. No key is used.
+
+        `only` filters by attributes, with cloudhsm-cli's names (`label`, `class`, `id` as `0x…`, `key-reference`).
+        """
         filters = "".join(f" {_filter(name)}={_word(value)}" for name, value in (only or {}).items())
         words = f"key list --verbose --max-items {_PAGE}" + (f" --filter{filters}" if filters else "")
         pages, token = read.KeyPages(), ""
@@ -143,12 +146,12 @@ class CliSession:
         return self._files.read(path)
 
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
-        """Set an attribute on every connected HSM."""
+        """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
         words = f"key set-attribute {_key(reference)} --name {_word(name)} --value {_word(value)}"
         self._conversation.ask(words + self._approved(approval))
 
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
-        """Share the key with another crypto user."""
+        """Share the key with another crypto user. Repeating it repairs HSMs that missed it."""
         words = f"key share {_key(reference)} --username {_word(user)} --role crypto-user"
         self._conversation.ask(words + self._approved(approval))
 

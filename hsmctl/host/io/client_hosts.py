@@ -11,12 +11,12 @@ from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.context_clients import unknown_client
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig
 from hsmctl.host.io.ssh_connection import SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.io.terminal import LocalTerminal
-from hsmctl.host.ports import CommandResult
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, closed
 
 _CHUNK = 64 * 1024
@@ -36,7 +36,14 @@ class HostConnections:
         self._routes = SshRoutes(SshConfig(ssh_config, own_known_hosts=known_hosts))
 
     def connect(self, name: str, deadline: float) -> LocalHost | SshHost:
-        """Connect to a host."""
+        """Connect to a host.
+
+        Raises:
+            Conflict: no client has this name.
+            Unreachable: it did not answer.
+            Denied: its host key is unknown, changed or revoked, or it refused the login.
+            UsageError: the SSH configuration is not valid, or it is a Windows host.
+        """
         if name == LOCAL:
             return LocalHost()
         if name not in self._addresses:

@@ -12,14 +12,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
+from typing import TYPE_CHECKING
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
-from hsmctl.base.ports import Clock
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import printable
-from hsmctl.host.io.context_clients import ContextClients, TerminalHosts
+from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.client_hosts import HostConnections
 
 _LOOK = (
     "sh",
@@ -57,7 +61,7 @@ _INSTALL = (
 class HostClients:
     """The CloudHSM client on the client hosts of a context."""
 
-    def __init__(self, hosts: TerminalHosts, entries: Sequence[ClientEntry], clock: Clock) -> None:
+    def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._clients = ContextClients(hosts, entries, clock)
 
     def names(self) -> tuple[str, ...]:
@@ -65,7 +69,7 @@ class HostClients:
         return self._clients.names()
 
     def look(self, host: str) -> ClientState:
-        """Read the client installation of a host."""
+        """Read the client installation of the host. No HSM is asked."""
         with self._clients.connected(host) as (_, files, entry):
             words = (entry.config_folder or CLI_FOLDER, entry.cli or CLI, "sudo" if entry.sudo else "")
             done = files.run(_LOOK, "".join(f"{word}\n" for word in words).encode())
@@ -94,7 +98,11 @@ class HostClients:
             return files.read(path)
 
     def configure(self, host: str, component: str, options: Sequence[str]) -> None:
-        """Run the configure tool of a component with these options."""
+        """Run the configure tool of a component with these options.
+
+        Raises:
+            UsageError: hsmctl does not pass on this option or value.
+        """
         for word in options:
             if word not in _OPTIONS and not _VALUE.fullmatch(word):
                 raise UsageError(
@@ -107,7 +115,11 @@ class HostClients:
                 raise _refused(host, str(tool), done.stderr.decode(errors="replace"))
 
     def check_key(self, host: str, path: str) -> None:
-        """Check that the client can use a private key."""
+        """Check that a private key on the host is readable and has no passphrase. The key is not copied.
+
+        Raises:
+            Conflict: it is missing or encrypted. With an encrypted key the client waits forever (measured).
+        """
         with self._clients.connected(host) as (_, files, entry):
             status = files.run(_as_root(entry, _KEY), f"{path}\n".encode()).status
         if status:
@@ -124,7 +136,7 @@ class HostClients:
             raise _refused(host, path, done.stderr.decode(errors="replace"))
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:
-        """Write a CA certificate to the path that the configurations name."""
+        """Write a CA certificate, in PEM, to the path that the configurations name, readable by all users."""
         with self._clients.connected(host) as (_, files, entry):
             done = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if done.status:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict
-from hsmctl.base.ports import Clock
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.io.terminal import Terminal
-from hsmctl.host.ports import ClientHost
 from hsmctl.host.rules.probe import LOCAL
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.client_hosts import HostConnections
 
 CONNECT_SECONDS = 30.0
 
@@ -23,14 +26,6 @@ class TerminalHost(ClientHost, Protocol):
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> Terminal:
         """Start the program."""
-        ...
-
-
-class TerminalHosts(Protocol):
-    """Connects to client hosts by name."""
-
-    def connect(self, name: str, deadline: float) -> TerminalHost:
-        """Connect to a host."""
         ...
 
 
@@ -45,7 +40,7 @@ class ConnectedClient(NamedTuple):
 class ContextClients:
     """The clients with an SSH address, and this machine if the context lists it."""
 
-    def __init__(self, hosts: TerminalHosts, entries: Sequence[ClientEntry], clock: Clock) -> None:
+    def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._hosts = hosts
         self._entries = {entry.name: entry for entry in entries if entry.host or entry.name == LOCAL}
         self._clock = clock

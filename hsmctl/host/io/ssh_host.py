@@ -14,10 +14,10 @@ from contextlib import closing, suppress
 import paramiko
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.ssh_connection import SshConnection
 from hsmctl.host.io.ssh_transport import closing_at
 from hsmctl.host.io.terminal import SshTerminal
-from hsmctl.host.ports import CommandResult
 from hsmctl.host.rules.probe import ConnectionFailure
 
 _CHUNK = 64 * 1024

@@ -17,8 +17,8 @@ from contextlib import contextmanager
 
 import paramiko
 
-from hsmctl.host.io.known_hosts import AUTHORITY, HostKey, KnownHost
 from hsmctl.host.io.ssh_certificate import SUFFIX, plain_key, type_of
+from hsmctl.host.io.ssh_host_key import AUTHORITY, HostKey, KnownHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, closed
 
 BANNER_SECONDS = 10.0

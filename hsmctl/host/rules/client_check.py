@@ -6,13 +6,35 @@ HSMs of the cluster, the CA file against the cluster's CA, file modes, retry mod
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import shell_word
-from hsmctl.host.rules.client_level import ClientLevel
-from hsmctl.host.rules.sdk_release import judge_release
+
+_FIRST_FOR_HSM2 = (5, 9)
+_OLDEST_SUPPORTED = (5, 15)
+"""AWS supports the newest minor release and the three before it; 5.18 is the newest that hsmctl knows."""
+_FAULTY = {(5, 17, 0), (5, 17, 1)}
+
+
+def judge_release(version: str, hsm_type: str) -> tuple[FindingLevel, str]:
+    """Judge the version of a component for clusters with this HSM type."""
+    numbers = tuple(map(int, re.findall(r"\d{1,9}", version)[:3]))
+    if len(numbers) < 2:
+        return FindingLevel.WARN, f"{version} is no known version"
+    if numbers[0] < 5:
+        return FindingLevel.BAD, f"{version}: Client SDK 3 is no longer supported"
+    if hsm_type.startswith("hsm2") and numbers[:2] < _FIRST_FOR_HSM2:
+        return FindingLevel.BAD, f"{version} cannot connect to {hsm_type}, which needs 5.9 or later"
+    if numbers in _FAULTY:
+        return FindingLevel.WARN, f"{version} fails with parallel requests; fixed in 5.17.2"
+    if numbers[:2] < _OLDEST_SUPPORTED:
+        return FindingLevel.WARN, f"{version} is no longer supported by AWS"
+    return FindingLevel.OK, version
+
 
 UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 """The address in a configuration before the configure tool has run."""
@@ -85,7 +107,7 @@ class ClientFinding:
     host: str
     component: str
     what: str
-    level: ClientLevel
+    level: FindingLevel
     says: str
     fix: str = ""
 
@@ -113,7 +135,7 @@ def check_client(state: ClientState, expected: ExpectedClient, now: datetime) ->
             what=what,
             level=level,
             says=says,
-            fix="" if level is ClientLevel.OK else fix,
+            fix="" if level is FindingLevel.OK else fix,
         )
         for name, (what, level, says, fix) in checks
     )
@@ -130,7 +152,7 @@ def _component(state: ClientState, component: Component, expected: ExpectedClien
     if component.configuration is None or entry is None:
         what = "cluster" if component.configuration else "configuration"
         says = f"{expected.cluster_id} is not configured" if component.configuration else component.problem
-        yield what, ClientLevel.BAD, says, configure
+        yield what, FindingLevel.BAD, says, configure
         return
     retry = component.configuration.retry_mode or "standard"
     yield "addresses", *_addresses(entry, expected.addresses), configure
@@ -140,12 +162,12 @@ def _component(state: ClientState, component: Component, expected: ExpectedClien
     yield _file_mode(component)
 
 
-_Result = tuple[str, ClientLevel, str, str]
+_Result = tuple[str, FindingLevel, str, str]
 """What was checked, the level, the text, and the fix if it is not OK."""
 
 
-def _warn_unless(good: bool) -> ClientLevel:  # noqa: FBT001 - the only argument
-    return ClientLevel.OK if good else ClientLevel.WARN
+def _warn_unless(good: bool) -> FindingLevel:  # noqa: FBT001 - the only argument
+    return FindingLevel.OK if good else FindingLevel.WARN
 
 
 def _clock(skew: timedelta) -> _Result:
@@ -160,32 +182,32 @@ def _availability_check(entry: ConfiguredCluster) -> _Result:
 
 
 def _file_mode(component: Component) -> _Result:
-    level = ClientLevel.BAD if component.mode & 0o022 else ClientLevel.OK
+    level = FindingLevel.BAD if component.mode & 0o022 else FindingLevel.OK
     return "mode", level, f"{component.mode:04o}", f"other users can change it: chmod go-w {shell_word(component.path)}"
 
 
-def _addresses(entry: ConfiguredCluster, addresses: Sequence[str]) -> tuple[ClientLevel, str]:
+def _addresses(entry: ConfiguredCluster, addresses: Sequence[str]) -> tuple[FindingLevel, str]:
     """Compare the configured addresses with those of the cluster's HSMs."""
     have, want = set(entry.addresses), set(addresses)
     if UNCONFIGURED in have or not have:
-        return ClientLevel.BAD, "never configured"
+        return FindingLevel.BAD, "never configured"
     gone, lacking = sorted(have - want), sorted(want - have)
     if not have & want:
-        return ClientLevel.BAD, f"no configured address is an HSM of the cluster: {', '.join(gone)}"
+        return FindingLevel.BAD, f"no configured address is an HSM of the cluster: {', '.join(gone)}"
     if gone or lacking:
         said = [
             f"not in the cluster: {', '.join(gone)}" if gone else "",
             f"missing: {', '.join(lacking)}" if lacking else "",
         ]
-        return ClientLevel.WARN, "; ".join(filter(None, said))
-    return ClientLevel.OK, f"all {len(want)}"
+        return FindingLevel.WARN, "; ".join(filter(None, said))
+    return FindingLevel.OK, f"all {len(want)}"
 
 
-def _ca(entry: ConfiguredCluster, now: datetime, trusted: Mapping[str, datetime | None]) -> tuple[ClientLevel, str]:
+def _ca(entry: ConfiguredCluster, now: datetime, trusted: Mapping[str, datetime | None]) -> tuple[FindingLevel, str]:
     """Check that the CA file holds the cluster's CA, and when it expires."""
     if entry.ca_file not in trusted:
-        return ClientLevel.BAD, f"{entry.ca_file or 'no file'} is not the cluster's CA"
+        return FindingLevel.BAD, f"{entry.ca_file or 'no file'} is not the cluster's CA"
     ends = trusted[entry.ca_file]
     if ends is not None and ends - now < LEAST_CA_LIFE:
-        return ClientLevel.WARN, f"expires {ends:%Y-%m-%d}"
-    return ClientLevel.OK, "the cluster's CA" + (f", expires {ends:%Y-%m-%d}" if ends else "")
+        return FindingLevel.WARN, f"expires {ends:%Y-%m-%d}"
+    return FindingLevel.OK, "the cluster's CA" + (f", expires {ends:%Y-%m-%d}" if ends else "")

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
+from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.host.rules.cli_messages import known
 from hsmctl.token.rules.return_values import NAMES, VENDOR_DEFINED, meaning
 

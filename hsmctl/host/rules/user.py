@@ -149,7 +149,7 @@ def check_password(password: str) -> None:
         )
 
 
-def check_may_touch(name: str, *, key_store: str | None, way_out: str = "hsmctl kms store list") -> None:
+def check_may_touch(name: str, *, key_store: str | None, fix: str = "hsmctl kms store list") -> None:
     """Refuse changes of users that AWS manages.
 
     `key_store` is the KMS key store that uses the cluster; None if there is none, empty if unknown. A disconnected key
@@ -164,7 +164,7 @@ def check_may_touch(name: str, *, key_store: str | None, way_out: str = "hsmctl 
         why = (
             f"KMS uses it for the key store {key_store}" if key_store else "KMS may use it: its key stores are unknown"
         )
-        raise Denied(f"user {name}", why, way_out)
+        raise Denied(f"user {name}", why, fix)
 
 
 def check_may_log_in(user: HsmUser, role: Role) -> None:

@@ -32,9 +32,11 @@ class IntegrationPlanShown:
 @time_limited("2m")
 def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
+    from hsmctl.integration.plans import IntegrationPlans
+
     session.check_account()
-    planned = session.hsmctl.integration.plans.apply(wanted)
-    made = session.hsmctl.operations.hindered(planned.plan)
+    planned = session.connection.use(IntegrationPlans).apply(wanted)
+    made = session.connection.operations.with_preconditions(planned.plan)
     document = IntegrationPlanShown(plan=plan_document(made), files=planned.differences)
     return session.show(PLAN, document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK)
 
@@ -54,7 +56,9 @@ def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) 
     Options that are left out keep their values. The service is restarted only after the test of its configuration. If
     that test or a TLS handshake fails, the earlier files are put back.
     """
-    return run_change(session, options, lambda: session.hsmctl.integration.plans.apply(wanted).plan)
+    from hsmctl.integration.plans import IntegrationPlans
+
+    return run_change(session, options, lambda: session.connection.use(IntegrationPlans).apply(wanted).plan)
 
 
 @verb("remove", "hsmctl integration remove web --dry-run", "hsmctl integration remove web --host app1")
@@ -63,7 +67,9 @@ def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) 
 @changes
 def remove(session: Session, name: str, host: str, options: ChangeOptions) -> int:
     """Remove everything that `integration apply` wrote on a host. The keys stay on the HSM."""
-    return run_change(session, options, lambda: session.hsmctl.integration.plans.remove(name, host))
+    from hsmctl.integration.plans import IntegrationPlans
+
+    return run_change(session, options, lambda: session.connection.use(IntegrationPlans).remove(name, host))
 
 
 def _lines(shown: IntegrationPlanShown, _: Page) -> Iterator[str]:

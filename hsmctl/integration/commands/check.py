@@ -9,12 +9,14 @@ from textwrap import wrap
 import click
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.integration.commands.options import hosts_option
-from hsmctl.integration.rules.finding import IntegrationFinding, IntegrationLevel, summary, worst
+from hsmctl.integration.rules.finding import summary, worst
 
 _LEVELS = {"ok": Level.OK, "warn": Level.WARNING, "bad": Level.CRITICAL, "unknown": Level.UNKNOWN}
 
@@ -26,20 +28,22 @@ class IntegrationResult:
     name: str | None
     """Null for a host whose integrations could not be listed."""
     host: str
-    level: IntegrationLevel
-    findings: tuple[IntegrationFinding, ...]
+    level: FindingLevel
+    findings: tuple[Finding, ...]
 
 
 @verb("check", "hsmctl integration check", "hsmctl integration check web --host app1 -o nagios", checks=True)
 @click.argument("names", nargs=-1)
 @hosts_option
 @click.option("--password-file", metavar="FILE", default="", help="File with the password of Oracle's own crypto user.")
-@click.option("--deadline", type=Seconds(), default="90s", show_default=True, help="Time limit.")
+@timeout_option("90s")
 def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], password_file: str, deadline: float) -> int:
     """Check that services use their keys on the HSM, safely, and would do so after a restart.
 
     -o wide also lists what is right. Exit 1 if something is wrong, 6 if something is unknown, 3 if everything is.
     """
+    from hsmctl.integration.checks import IntegrationChecks
+
     session.check_account()
     results = tuple(
         IntegrationResult(
@@ -48,21 +52,19 @@ def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], pass
             level=worst(each.findings),
             findings=each.findings,
         )
-        for each in session.hsmctl.integration.checks.check(names, hosts, password_file, seconds=deadline)
+        for each in session.connection.use(IntegrationChecks).check(names, hosts, password_file, seconds=deadline)
     )
     return session.show(CHECK, results, code=exit_code(_findings(results)))
 
 
-def exit_code(findings: Sequence[IntegrationFinding]) -> ExitCode:
+def exit_code(findings: Sequence[Finding]) -> ExitCode:
     """The exit code for these findings."""
-    if all(each.level is IntegrationLevel.UNKNOWN for each in findings):
+    if all(each.level is FindingLevel.UNKNOWN for each in findings):
         return ExitCode.UNKNOWN
-    return {IntegrationLevel.BAD: ExitCode.NO, IntegrationLevel.UNKNOWN: ExitCode.PARTIAL}.get(
-        worst(findings), ExitCode.OK
-    )
+    return {FindingLevel.BAD: ExitCode.NO, FindingLevel.UNKNOWN: ExitCode.PARTIAL}.get(worst(findings), ExitCode.OK)
 
 
-def finding_lines(findings: Sequence[IntegrationFinding], page: Page) -> Iterator[str]:
+def finding_lines(findings: Sequence[Finding], page: Page) -> Iterator[str]:
     """Each finding in full, and each fix once."""
     told = {""}
     for each in findings:
@@ -75,16 +77,14 @@ def finding_lines(findings: Sequence[IntegrationFinding], page: Page) -> Iterato
             yield f"    fix: {each.fix}"
 
 
-def _findings(results: Sequence[IntegrationResult]) -> list[IntegrationFinding]:
+def _findings(results: Sequence[IntegrationResult]) -> list[Finding]:
     return [finding for result in results for finding in result.findings]
 
 
 def _lines(results: tuple[IntegrationResult, ...], page: Page) -> Iterator[str]:
     for each in results:
         yield f"{each.level.mark.glyph} {f'{each.name} on ' if each.name else ''}{each.host}: {summary(each.findings)}"
-        yield from finding_lines(
-            [one for one in each.findings if page.wide or one.level is not IntegrationLevel.OK], page
-        )
+        yield from finding_lines([one for one in each.findings if page.wide or one.level is not FindingLevel.OK], page)
 
 
 def _cases(result: IntegrationResult) -> Iterator[Case]:
@@ -93,7 +93,7 @@ def _cases(result: IntegrationResult) -> Iterator[Case]:
         yield Case(
             labels={"client": result.host, "integration": result.name or "", "what": what},
             level=_LEVELS[worst(found)],
-            says="\n".join(each.says for each in found if each.level is not IntegrationLevel.OK),
+            says="\n".join(each.says for each in found if each.level is not FindingLevel.OK),
         )
 
 
@@ -102,7 +102,7 @@ def _verdict(results: tuple[IntegrationResult, ...]) -> Check:
     return Check(
         level=_LEVELS[worst(_findings(results))],
         says=f"{counted(named, 'integration')}: {summary(_findings(results))}",
-        figures={"integrations": named, "failing": sum(each.level is IntegrationLevel.BAD for each in results)},
+        figures={"integrations": named, "failing": sum(each.level is FindingLevel.BAD for each in results)},
         cases=[case for each in results for case in _cases(each)],
     )
 

@@ -8,13 +8,14 @@ from textwrap import wrap
 
 import click
 
+from hsmctl.base.findings import Finding
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.integration.commands.check import exit_code, finding_lines
 from hsmctl.integration.commands.options import cluster_option, crypto_user_option, password_option
-from hsmctl.integration.rules.finding import IntegrationFinding
+from hsmctl.integration.guides import IntegrationGuides
 from hsmctl.integration.rules.guides import GUIDES, GuideStep, GuideValues
 from hsmctl.integration.rules.options import check_form
 
@@ -25,7 +26,7 @@ class GuideShown:
 
     product: str
     steps: tuple[GuideStep, ...]
-    findings: tuple[IntegrationFinding, ...] = ()
+    findings: tuple[Finding, ...] = ()
 
 
 @verb("guide", "hsmctl integration guide iis --subject CN=www.example.com", "hsmctl integration guide vault")
@@ -51,8 +52,8 @@ def guide(
     if key and product == "vault":
         check_form("key label", key)
     session.check_account(cluster)
-    found = session.hsmctl.cluster.only(cluster or None)
-    shown = GuideShown(product, *session.hsmctl.integration.guides.guide(product, found, values, password_file))
+    found = session.connection.account.only(cluster or None)
+    shown = GuideShown(product, *session.connection.use(IntegrationGuides).guide(product, found, values, password_file))
     return session.show(GUIDE, shown, region=found.region, code=exit_code(shown.findings))
 
 

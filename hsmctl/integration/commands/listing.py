@@ -9,12 +9,14 @@ from typing import Any
 import click
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.integration.commands.options import host_option, hosts_option
+from hsmctl.integration.records import IntegrationRecords
 from hsmctl.integration.rules.files import paths_of
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 
@@ -45,10 +47,10 @@ class IntegrationRow:
 
 @verb("list", "hsmctl integration list", "hsmctl integration list --host app1 -o json")
 @hosts_option
-@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit.")
+@timeout_option("30s")
 def list_integrations(session: Session, hosts: tuple[str, ...], deadline: float) -> int:
     """List the integrations on the client hosts. Exit 6 if some hosts could not be read."""
-    listing = session.hsmctl.integration.records.list(hosts, seconds=deadline)
+    listing = session.connection.use(IntegrationRecords).list(hosts, seconds=deadline)
     if listing.unread and not listing.integrations:
         raise next(iter(listing.unread.values()))
     warnings = tuple(f"{host} was not read: {error}" for host, error in listing.unread.items())
@@ -62,7 +64,7 @@ def list_integrations(session: Session, hosts: tuple[str, ...], deadline: float)
 @time_limited("30s")
 def show(session: Session, name: str, host: str) -> int:
     """Show the keys, settings and files of an integration."""
-    return session.show(SHOW, _row(session.hsmctl.integration.records.find(name, host)))
+    return session.show(SHOW, _row(session.connection.use(IntegrationRecords).find(name, host)))
 
 
 def _row(one: Integration) -> IntegrationRow:

@@ -11,6 +11,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.uses import absolute
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.integration.rules.integration import HsmLibrary, Product
 from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions
@@ -19,15 +20,19 @@ from hsmctl.key.commands.file_input import read_all
 _READ_SECONDS = 60.0
 
 
-def _text(*names: str, metavar: str, says: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
-    return click.option(*names, metavar=metavar, default="", help=says)
+def _text(
+    *names: str, metavar: str, says: str, kind: click.ParamType[str] = click.STRING
+) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    return click.option(*names, metavar=metavar, type=kind, default="", help=says)
 
 
 host_option = _text("--host", metavar="CLIENT", says="Client host; needed if the context has several.")
 hosts_option = click.option(
     "--host", "hosts", multiple=True, metavar="CLIENT", help="Client host. Can be repeated. Default: all."
 )
-cluster_option = _text("--cluster", metavar="ID", says="Id or name of the cluster; needed if there are several.")
+cluster_option = _text(
+    "--cluster", metavar="ID", kind=CLUSTER_NAME, says="Id or name of the cluster; needed if there are several."
+)
 crypto_user_option = _text("--crypto-user", metavar="NAME", says="Crypto user of the service. Default: the context's.")
 password_option = _text("--password-file", metavar="FILE", says="File with that user's password. Default: a prompt.")
 _OPTIONS = (
@@ -67,7 +72,13 @@ _OPTIONS = (
         help="Days until new certificates expire.",
     ),
     cluster_option,
-    _text("--on", "token", metavar="TOKEN", says="Token with the keys; needed if the context has several."),
+    _text(
+        "--on",
+        "token",
+        kind=Completed("replica"),
+        metavar="TOKEN",
+        says="Token with the keys; needed if the context has several.",
+    ),
     crypto_user_option,
     password_option,
     click.option(

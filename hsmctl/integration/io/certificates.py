@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.base.errors import Conflict
 from hsmctl.integration.rules.key_checks import ServiceCertificate
-from hsmctl.key.io.certificate_fields import extension
+from hsmctl.key.io.certificates import extension
 
 
 def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import redact
 from hsmctl.base.text_format import printable, shortened
-from hsmctl.host.ports import ClientHost
+from hsmctl.host.client_host import ClientHost
 
 COMMAND_SECONDS = 150
 """Time limit of one command; systemd gives a service 90 seconds to stop."""

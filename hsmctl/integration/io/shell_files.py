@@ -40,20 +40,20 @@ done"""
 
 
 @dataclass(frozen=True, slots=True)
-class ShellFiles:
+class ServiceFiles:
     """The files of one host."""
 
     shell: HostShell
 
     def find(self, folder: str, pattern: str) -> Sequence[str]:
-        """The paths in a folder that match."""
+        """The paths in a folder that match a pattern with *, ? and [a-z]."""
         pieces = re.split(r"([*?]|\[[!^]?[\w.-]+\])", f"{folder}/{pattern}")
         word = "".join(each.replace("[^", "[!") if place % 2 else quote(each) for place, each in enumerate(pieces))
         script = f'for path in {word}; do [ ! -e "$path" ] || printf "path %s\\n" "$path"; done'
         return re.findall(r"^path (.*)$", self.shell.run(f"listing {folder}/{pattern}", script), re.MULTILINE)
 
     def read(self, paths: Sequence[str]) -> Mapping[str, HostFile]:
-        """Those of the files and folders that exist."""
+        """Those of the files and folders that exist. Libraries (*.so) have their SHA-256 as content."""
         found = _FILE.findall(self.shell.run("reading files", f"set -- {join(paths)}", _READ))
         return {
             paths[int(place)]: HostFile(base64.b64decode(content).decode(errors="surrogateescape"), int(mode, 8), owner)
@@ -73,15 +73,18 @@ class ShellFiles:
         )
 
     def save(self, paths: Sequence[str], folder: str) -> None:
-        """Keep a copy of the files."""
+        """Keep a copy of the files in a private folder."""
         self.shell.run("saving files", f"folder={quote(folder)}; set -- {join(paths)}", _SAVE)
 
     def restore(self, paths: Sequence[str], folder: str) -> None:
-        """Put the copies back."""
+        """Put back what `save` found, and delete files that did not exist then; nothing if the folder is gone.
+
+        The paths are those of `save`; an empty one is skipped.
+        """
         self.shell.run("restoring files", f"folder={quote(folder)}; set -- {join(paths)}", _RESTORE)
 
     def discard(self, folders: Sequence[str], if_empty: Sequence[str]) -> None:
-        """Delete folders."""
+        """Delete folders with their content, and then other folders if they are empty."""
         self.shell.run("deleting folders", f"rm -rf {join(folders)}", f"rmdir {join(if_empty)} 2>/dev/null || true")
 
 

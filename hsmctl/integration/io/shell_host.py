@@ -11,12 +11,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from shlex import join, quote
+from typing import Self
 
 from hsmctl.base.errors import Denied
+from hsmctl.connection import Connection
 from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
-from hsmctl.integration.io.shell_files import ShellFiles
+from hsmctl.integration.io.shell_files import ServiceFiles
 from hsmctl.integration.rules.host import HostSoftware, ServiceProcess, ServiceState, layout_of
 from hsmctl.integration.rules.host_commands import HostCommand
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration
@@ -85,7 +87,7 @@ _EVERY_ADDRESS = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "[::]": "[::1]"}  # n
 
 
 @dataclass(frozen=True, slots=True)
-class ShellHost:
+class ServiceHost:
     """One connected host."""
 
     shell: HostShell
@@ -93,9 +95,9 @@ class ShellHost:
     """The folder of the CloudHSM client."""
 
     @property
-    def files(self) -> ShellFiles:
+    def files(self) -> ServiceFiles:
         """Its files."""
-        return ShellFiles(self.shell)
+        return ServiceFiles(self.shell)
 
     def check_root(self) -> None:
         """Raise Denied unless commands run as root."""
@@ -104,7 +106,7 @@ class ShellHost:
             raise Denied(f"not root on {self.shell.host.name}", "the files of services belong to root", hint)
 
     def sockets(self) -> Sequence[tuple[str, int]]:
-        """What listens."""
+        """The addresses and TCP ports on which it accepts connections."""
         return [_socket(each) for each in self._ask("listing open ports", _SOCKETS)["socket"]]
 
     def software(self) -> HostSoftware:
@@ -155,18 +157,18 @@ class ShellHost:
         )
 
     def closed_to(self, user: str, files: Sequence[str], folder: str = "") -> Sequence[str]:
-        """What a user cannot open, tried as that user."""
+        """The files that a user cannot read, and what the user cannot read and write in a folder."""
         return self._ask(f"running as {user}", join(_as(user, "sh", "-c", _CLOSED, folder, *files)))["closed"]
 
     def handshakes(self, integration: Integration) -> str:
-        """Connect as a usual client, and with two keys also as clients that accept only one type each."""
+        """The certificates with which the server completes TLS handshakes, PEM; Conflict if a usual client fails."""
         to = f"{_EVERY_ADDRESS.get(integration.address, integration.address)}:{integration.port}"
         ciphers = "ECDHE+aRSA ECDHE+aECDSA" if integration.keys[1:] else ""
         values = f"to={quote(to)}; name={quote(plain_name(integration))}; set -- {ciphers}"
         return self.shell.run(f"the TLS handshake with {to}", values, _HANDSHAKES)
 
     def key_files(self, folders: Sequence[str]) -> Mapping[str, str]:
-        """The public keys of private key files."""
+        """The public key, PEM, of each unencrypted private key file in the folders. No private key leaves the host."""
         script = f"openssl version >/dev/null; set -- {join(folders)}\n{_KEY_FILES}"
         found = (line.partition(" ") for line in self._ask("looking for key files", script)["key"])
         return {path: base64.b64decode(public).decode() for public, _, path in found}
@@ -181,20 +183,25 @@ class ShellHost:
 
 
 @dataclass(frozen=True, slots=True)
-class ShellHosts:
+class ServiceHosts:
     """The client hosts of a context."""
 
     clients: ContextClients
 
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(ContextClients(connection.hosts, connection.context.clients, connection.clock))
+
     def names(self) -> tuple[str, ...]:
-        """Their names."""
+        """Their names, in the order of the context."""
         return self.clients.names()
 
     @contextmanager
-    def open(self, name: str) -> Iterator[ShellHost]:
-        """Connect to one."""
+    def open(self, name: str) -> Iterator[ServiceHost]:
+        """Connect to one; raises the errors of `ClientHosts.connect`."""
         with self.clients.connected(name) as (host, _, entry):
-            yield ShellHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
+            yield ServiceHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
 
 
 def _socket(text: str) -> tuple[str, int]:

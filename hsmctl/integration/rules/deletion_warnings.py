@@ -6,14 +6,24 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from hsmctl.change.rules.plan import Action, Plan, Step
+from hsmctl.access.actions import AccessAction
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
+from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.token.rules.key import text
 
 APPLIED, REMOVED, MASTER_KEY_SEEN = "integration-applied", "integration-removed", "master-key-seen"
-_ON_KEYS = (Action.DELETE_KEY, Action.CHANGE_KEY)
-_RISKY = (*_ON_KEYS, Action.DELETE_USER, Action.CHANGE_PASSWORD, Action.DELETE_CLUSTER, Action.DELETE_BACKUP)
+_ON_KEYS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
+_RISKY = (
+    *_ON_KEYS,
+    AccessAction.DELETE_USER,
+    AccessAction.CHANGE_PASSWORD,
+    ClusterAction.DELETE_CLUSTER,
+    BackupAction.DELETE_BACKUP,
+)
 _Record = Mapping[str, Any]
 
 
@@ -48,7 +58,7 @@ def _warnings(plan: Plan, step: Step, used: Iterable[_Record]) -> Iterator[str]:
         yield f"{text(label)} is a master key of Oracle TDE: {DATA_LOSS}"
     for record in used:
         if needed := _needed(plan, step, record):
-            loses = record.get("product") == Product.ORACLE and step.action is not Action.CHANGE_PASSWORD
+            loses = record.get("product") == Product.ORACLE and step.action != AccessAction.CHANGE_PASSWORD
             yield f"the integration {record.get('integration')} {needed}{f': {DATA_LOSS}' if loses else ''}"
 
 
@@ -58,15 +68,15 @@ def _needed(plan: Plan, step: Step, record: _Record) -> str:
     if step.action in _ON_KEYS:
         used = [inputs.get("label"), inputs.get("id")] in record.get("keys", ())
         return f"uses the key {text(bytes.fromhex(inputs['label']))}" if used else ""
-    if step.action is Action.DELETE_BACKUP:
+    if step.action == BackupAction.DELETE_BACKUP:
         is_database = record.get("product") == Product.ORACLE and record.get("cluster_id")
         return f"has its master keys in the backups of {record['cluster_id']}" if is_database else ""
     if plan.cluster_id != record.get("cluster_id"):
         return ""
-    if step.action is Action.DELETE_CLUSTER:
+    if step.action == ClusterAction.DELETE_CLUSTER:
         return "has its keys in this cluster"
     if inputs.get("name", "").lower() != str(record.get("user")).lower():
         return ""
-    if step.action is Action.CHANGE_PASSWORD:
+    if step.action == AccessAction.CHANGE_PASSWORD:
         return f"logs in as {inputs['name']}, and can lock this user until it has the new password"
     return f"uses the keys of {inputs['name']}"

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from hsmctl.base.findings import Finding
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
 from hsmctl.integration.rules.files import parts_of, paths_of
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok
+from hsmctl.integration.rules.finding import bad, ok
 from hsmctl.integration.rules.host import HostFile
 from hsmctl.integration.rules.integration import Integration
 
@@ -31,7 +32,7 @@ def own_parts(one: Integration | None, present: Mapping[str, HostFile]) -> list[
     return [part for part in parts_of(one) if part.path not in foreign]
 
 
-def foreign_finding(one: Integration, paths: Sequence[str]) -> IntegrationFinding:
+def foreign_finding(one: Integration, paths: Sequence[str]) -> Finding:
     """Whether the integration can be written without replacing one of these files."""
     if not paths:
         return ok("other files", "no file of somebody else is in the way")

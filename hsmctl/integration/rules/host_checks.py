@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
+from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import counted
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unknown, warn
+from hsmctl.integration.rules.finding import bad, ok, unknown, warn
 from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceState, main_file
 from hsmctl.integration.rules.integration import SERVERS, Integration, Product
 from hsmctl.integration.rules.web_servers import CHROOT
@@ -33,7 +34,7 @@ _BOOLEANS = {
 
 def file_findings(
     integration: Integration, parts: Sequence[FilePart], present: Mapping[str, HostFile]
-) -> list[IntegrationFinding]:
+) -> list[Finding]:
     """Whether every file has the lines that hsmctl wrote."""
     fix = integration.command("apply")
     found = [bad(part.topic, says, fix) for part in parts if (says := _difference(part, present.get(part.path)))]
@@ -62,7 +63,7 @@ def _with_effect(says: str, *names: str) -> str:
 
 def rights_findings(
     integration: Integration, parts: Sequence[FilePart], present: Mapping[str, HostFile]
-) -> list[IntegrationFinding]:
+) -> list[Finding]:
     """Whether no other user can read a secret or change a file. An ACL shows in the bits of the group."""
     own = [part for part in parts if isinstance(part, OwnFile)]
     own.append(OwnFile(path=integration.path(), topic="rights", mode=0o755))
@@ -71,7 +72,7 @@ def rights_findings(
     return found or [ok("rights", "no other user can read the secrets or change the files")]
 
 
-def _too_open(integration: Integration, part: OwnFile, file: HostFile) -> Iterator[IntegrationFinding]:
+def _too_open(integration: Integration, part: OwnFile, file: HostFile) -> Iterator[Finding]:
     foreign = file.owner not in (part.owner, "root")
     if foreign or file.mode & (0o077 if part.secret else 0o022):
         says = f"other users can {'read' if part.secret else 'change'} {part.path} ({file.owner}, {file.mode:04o})"
@@ -79,7 +80,7 @@ def _too_open(integration: Integration, part: OwnFile, file: HostFile) -> Iterat
         yield bad("rights", says, fix + ("; then change the crypto user's password" if part.secret else ""))
 
 
-def access_finding(integration: Integration, closed: Sequence[str]) -> IntegrationFinding:
+def access_finding(integration: Integration, closed: Sequence[str]) -> Finding:
     """Whether the service's user can open what it needs; `closed` are the paths that it cannot."""
     if not closed:
         return ok("access", f"{integration.user} can open the library and its files")
@@ -89,7 +90,7 @@ def access_finding(integration: Integration, closed: Sequence[str]) -> Integrati
     return bad("access", f"the service's user {integration.user} cannot open {closed[0]}{more}", fix)
 
 
-def service_finding(integration: Integration, state: ServiceState) -> IntegrationFinding:
+def service_finding(integration: Integration, state: ServiceState) -> Finding:
     """Whether the service runs and has loaded the library."""
     unit, fix = integration.unit, integration.command("apply")
     loaded = {each.has_module for each in state.processes}
@@ -111,7 +112,7 @@ def connections_of(state: ServiceState) -> int:
     return max(len(state.processes), 1 + max(limits.get("worker_processes", 0), apache))
 
 
-def limit_findings(state: ServiceState, others: int = 0) -> Iterator[IntegrationFinding]:
+def limit_findings(state: ServiceState, others: int = 0) -> Iterator[Finding]:
     """Whether the limits of a cluster hold; `others` is the number of processes of its other integrations."""
     own, fix = connections_of(state), "configure fewer worker processes"
     beside = f", and {others:,} of other integrations" if others else ""
@@ -128,7 +129,7 @@ def limit_findings(state: ServiceState, others: int = 0) -> Iterator[Integration
     yield bad("sessions", says, "configure fewer threads") if threads > SESSIONS else ok("sessions", says)
 
 
-def selinux_findings(integration: Integration, software: HostSoftware) -> Iterator[IntegrationFinding]:
+def selinux_findings(integration: Integration, software: HostSoftware) -> Iterator[Finding]:
     """A finding if SELinux does not let the server connect to the HSMs."""
     boolean = _BOOLEANS.get(integration.product)
     if integration.on_cloudhsm and boolean in software.selinux_off:

@@ -8,9 +8,10 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unknown, unread, warn
+from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
@@ -33,7 +34,7 @@ class ServiceCertificate:
     not_after: datetime
 
 
-def cluster_finding(cluster: Cluster) -> IntegrationFinding:
+def cluster_finding(cluster: Cluster) -> Finding:
     """Whether services can rely on the cluster."""
     if cluster.state is not ClusterState.ACTIVE:
         return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", "hsmctl status")
@@ -49,7 +50,7 @@ def listed_keys(readings: Sequence[Reading]) -> dict[Identity, Key]:
     return {key.identity: key for each in readings if isinstance(each.outcome, Ok) for key in each.outcome.value.keys}
 
 
-def presence_finding(identity: Identity, readings: Sequence[Reading]) -> IntegrationFinding:
+def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding:
     """Whether every replica lists the key with the same fingerprint."""
     read = {each.replica.name: listed_keys([each]).get(identity) for each in readings if isinstance(each.outcome, Ok)}
     if missing := sorted(name for name, key in read.items() if key is None):
@@ -62,9 +63,7 @@ def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Integra
     return ok("key", f"{identity} is on {', '.join(read) if len(read) == 1 else f'all {len(read)} HSMs'}")
 
 
-def coverage_finding(
-    identity: Identity, reported: Sequence[ReportedKey], connected: int, active: int
-) -> IntegrationFinding:
+def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connected: int, active: int) -> Finding:
     """Whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
     coverage, hsms = {key.coverage for key in reported}, connected_hsms(connected, active)
     if "inconsistent" in coverage:
@@ -76,7 +75,7 @@ def coverage_finding(
     return ok("coverage", f"{identity} is on {hsms} (reported)")
 
 
-def signing_finding(key: Key) -> IntegrationFinding:
+def signing_finding(key: Key) -> Finding:
     """Whether a private key can sign, and has only ever been in the HSM."""
     name, what, fix = (
         key.identity,
@@ -94,7 +93,7 @@ def signing_finding(key: Key) -> IntegrationFinding:
 
 def certificate_finding(
     integration: Integration, key: ServiceKey, certificate: ServiceCertificate, public_key: str, now: datetime
-) -> IntegrationFinding:
+) -> Finding:
     """Whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
     what, fix = "certificate", f"{integration.command('apply')} with --ca-key KEY, or with --csr-out and then --cert"
     its, until = f"the certificate of {key.label}", f"{certificate.not_after:%Y-%m-%d}"
@@ -113,9 +112,7 @@ def _covers(certificate: ServiceCertificate, name: str) -> bool:
     return bool({name.lower(), f"*.{name.lower().partition('.')[2]}"} & {each.lower() for each in certificate.names})
 
 
-def handshake_finding(
-    integration: Integration, key: ServiceKey, served: Sequence[ServiceCertificate]
-) -> IntegrationFinding:
+def handshake_finding(integration: Integration, key: ServiceKey, served: Sequence[ServiceCertificate]) -> Finding:
     """Whether the server completed a handshake with the key's certificate, for which it must sign with the key."""
     if any(key.certificate.startswith(each.pem) for each in served):
         return ok("handshake", f"port {integration.port} serves the certificate of {key.label} and signs with the key")
@@ -126,7 +123,7 @@ def handshake_finding(
 
 def key_file_findings(
     public_keys: Mapping[str, str], files: Mapping[str, str], folders: Sequence[str]
-) -> Iterator[IntegrationFinding]:
+) -> Iterator[Finding]:
     """Whether a private key is also a file. Both mappings hold public keys: by label, and by the path of a key file."""
     for label, public_key in public_keys.items():
         if copies := [path for path, found in files.items() if found == public_key]:

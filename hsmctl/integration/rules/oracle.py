@@ -8,9 +8,10 @@ from datetime import datetime
 from pathlib import PurePosixPath
 
 from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import instant
 from hsmctl.integration.rules.file_parts import FilePart, MarkedBlock, OwnFile, lines, without_block
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unknown
+from hsmctl.integration.rules.finding import bad, ok, unknown
 from hsmctl.integration.rules.integration import Integration
 
 LIBRARY_FOLDER = "/opt/oracle/extapi/64/hsm"
@@ -55,7 +56,7 @@ def next_statements(crypto_user: str) -> tuple[str, str]:
     )
 
 
-def release_finding(home: str, libraries: Sequence[str]) -> IntegrationFinding:
+def release_finding(home: str, libraries: Sequence[str]) -> Finding:
     """Whether the release is 19c, by the names of the client libraries in ORACLE_HOME; older ones are links."""
     releases = [int(found[1]) for path in libraries if (found := re.search(r"\.so\.([0-9]{1,3})\.", path))]
     if not releases:
@@ -65,7 +66,7 @@ def release_finding(home: str, libraries: Sequence[str]) -> IntegrationFinding:
     return ok("Oracle", f"{home} is release 19")
 
 
-def folder_finding(integration: Integration, files: Sequence[str]) -> IntegrationFinding:
+def folder_finding(integration: Integration, files: Sequence[str]) -> Finding:
     """Whether Oracle can load only the right library."""
     others = [path for path in files if path != library_copy(integration)]
     if others:
@@ -73,7 +74,7 @@ def folder_finding(integration: Integration, files: Sequence[str]) -> Integratio
     return ok("library", f"{LIBRARY_FOLDER} has no other file")
 
 
-def wallet_finding(integration: Integration, sqlnet: str) -> IntegrationFinding:
+def wallet_finding(integration: Integration, sqlnet: str) -> Finding:
     """Whether another key store is configured. Replacing it would cut the database off from its present keys."""
     path = sqlnet_file(integration)
     rest = re.sub(f"^{_HSM_WALLET}", "", without_block(integration.name, path, sqlnet), flags=re.MULTILINE)
@@ -83,7 +84,7 @@ def wallet_finding(integration: Integration, sqlnet: str) -> IntegrationFinding:
     return ok("wallet", f"{path} names no other key store")
 
 
-def backup_finding(seen: datetime, backups: Sequence[Backup]) -> IntegrationFinding:
+def backup_finding(seen: datetime, backups: Sequence[Backup]) -> Finding:
     """Whether a backup was made after all master keys existed. HSMs store no date, so their first sighting counts."""
     ready = [(each.created, each.backup_id) for each in backups if each.state is BackupState.READY and each.created]
     fix = "check again after the next backup: AWS makes one every 24 hours, and when an HSM is added"

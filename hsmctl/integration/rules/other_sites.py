@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import count
 
+from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import printable
-from hsmctl.integration.rules.finding import IntegrationFinding, bad, ok, unknown
+from hsmctl.integration.rules.finding import bad, ok, unknown
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.listeners import ANY, ANY6, EVERY_PORT, Listener, address_of, is_name, overlap
 from hsmctl.integration.rules.openssl import key_source
@@ -37,7 +38,7 @@ class OtherSites:
     wrote: bool = False
     """Whether the host has files of the integration but no record, which would name its port."""
 
-    def finding(self) -> IntegrationFinding:
+    def finding(self) -> Finding:
         """The first conflict, with its fix."""
         found = next(self._conflicts(), None)
         return found or ok(TOPIC, f"no other site or listener on port {self._port} is hidden")
@@ -84,7 +85,7 @@ class OtherSites:
     def _is_later(self, other: Listener) -> bool:
         return any(each.file == site_path(self.one) for each in self.listeners[: self.listeners.index(other)])
 
-    def _conflicts(self) -> Iterator[IntegrationFinding]:
+    def _conflicts(self) -> Iterator[Finding]:
         port, name = self._port, self.one.name
         for each in self._others:
             if not each.site and overlap(each.address, self._address):
@@ -115,7 +116,7 @@ class OtherSites:
             return self._address not in (ANY, ANY6) or "$" in other.address
         return other.address == wider and not self._beside
 
-    def _name_conflicts(self) -> Iterator[IntegrationFinding]:
+    def _name_conflicts(self) -> Iterator[Finding]:
         for each in self._beside:
             for ours, theirs in ((ours, theirs) for ours in self.one.server_names for theirs in each.names):
                 if self._takes(ours, theirs, each):
@@ -132,7 +133,7 @@ class OtherSites:
             return theirs.endswith("*")
         return self._is_later(site) and (fnmatchcase(theirs, ours) or bool({"*", "?"} & set(theirs)))
 
-    def _default_conflicts(self) -> Iterator[IntegrationFinding]:
+    def _default_conflicts(self) -> Iterator[Finding]:
         default, port, nginx = self._default, self._port, self.one.product is Product.NGINX
         if default is None:
             return

@@ -4,14 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from enum import StrEnum
 
 from hsmctl.base.text_format import counted
-from hsmctl.change.rules.plan import Action, Effect, Step
+from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.integration.rules.file_parts import FileChanges
 from hsmctl.integration.rules.files import paths_of
 from hsmctl.integration.rules.host import ServiceState
 from hsmctl.integration.rules.host_commands import HostCommand, bare_tests, configuration_tests
 from hsmctl.integration.rules.integration import FOLDER, OPENSSL_SERVERS, SERVERS, Integration, parse_record, record_of
+
+
+class IntegrationAction(StrEnum):
+    """The steps that change integrations; the journal stores these words."""
+
+    REQUEST_CERTIFICATE = "request-certificate"
+    ISSUE_CERTIFICATE = "issue-certificate"
+    STORE_CERTIFICATE = "store-certificate"
+    SAVE_FILES = "save-files"
+    COPY_LAB_KEYS = "copy-lab-keys"
+    WRITE_FILES = "write-files"
+    TEST_SERVICE = "test-service"
+    RESTART_SERVICE = "restart-service"
+    CHECK_SERVICE = "check-service"
+    DISCARD_SAVED = "discard-saved"
+
 
 _READ_AT_START = ("pin", "environment", "openssl.cnf")
 
@@ -75,26 +92,32 @@ class IntegrationChange:
 def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
     """Save, write, test, restart and check."""
     one = change.integration
-    yield Step(action=Action.SAVE_FILES, says="save the present files, which are put back if a test fails")
+    yield Step(action=IntegrationAction.SAVE_FILES, says="save the present files, which are put back if a test fails")
     if one.lab_folder and not change.removes:
-        yield Step(action=Action.COPY_LAB_KEYS, says=f"give {one.user} a copy of the lab's keys in {one.lab_folder}")
+        yield Step(
+            action=IntegrationAction.COPY_LAB_KEYS, says=f"give {one.user} a copy of the lab's keys in {one.lab_folder}"
+        )
     yield Step(
-        action=Action.WRITE_FILES, says=_writing(one, files), effect=Effect.DESTROY if change.removes else Effect.CHANGE
+        action=IntegrationAction.WRITE_FILES,
+        says=_writing(one, files),
+        effect=Effect.DESTROY if change.removes else Effect.CHANGE,
     )
     if change.tests and (service.known or not change.removes):
         tests = " and ".join(dict.fromkeys(test.says for test in change.tests))
-        yield Step(action=Action.TEST_SERVICE, says=f"test the configuration with {tests}", effect=Effect.WAIT)
+        yield Step(
+            action=IntegrationAction.TEST_SERVICE, says=f"test the configuration with {tests}", effect=Effect.WAIT
+        )
     if service.known:
         verb = _verb(change, files, service)
         says = f"{verb} {one.unit}"
         if not change.running:
             says = f"leave {one.unit} stopped" if change.removes else f"start {one.unit}"
-        yield Step(action=Action.RESTART_SERVICE, says=says, inputs={"verb": verb})
+        yield Step(action=IntegrationAction.RESTART_SERVICE, says=says, inputs={"verb": verb})
     if one.product in SERVERS and not change.removes:
         says = f"check that port {one.port} completes a TLS handshake with each key"
-        yield Step(action=Action.CHECK_SERVICE, says=says, effect=Effect.WAIT)
+        yield Step(action=IntegrationAction.CHECK_SERVICE, says=says, effect=Effect.WAIT)
     also = f" and {one.lab_folder}" if change.removes and one.lab_folder else ""
-    yield Step(action=Action.DISCARD_SAVED, says=f"delete the saved files{also}")
+    yield Step(action=IntegrationAction.DISCARD_SAVED, says=f"delete the saved files{also}")
 
 
 def _writing(integration: Integration, files: FileChanges) -> str:

@@ -12,8 +12,10 @@ from hsmctl.base.text_format import counted
 from hsmctl.cli.change import confirm
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.benchmark import KeyBench
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.token.rules.benchmarks import BENCHES, Bench, percentile
@@ -95,12 +97,15 @@ def bench_token(
     A benchmark slows down other clients of the HSM, so it must be confirmed, except in a lab and on software tokens.
     """
     check_change_allowed(session, choice, break_glass)
-    service, replicas = session.hsmctl.keys.bench, choice.single_token()
+    service, replicas = session.connection.use(KeyBench), choice.single_token()
     facts = service.facts(replicas, choice.seconds)
-    if session.hsmctl.context.kind is not ContextKind.LAB and not is_software(facts):
-        wanted = replicas[0].realm[-6:] or replicas[0].name
+    if session.connection.context.kind is not ContextKind.LAB and not is_software(facts):
+        wanted = replicas[0].cluster_id[-6:] or replicas[0].name
         confirm(
-            f"run benchmarks on {replicas[0].realm or replicas[0].name}", wanted, typed, "they slow down other clients"
+            f"run benchmarks on {replicas[0].cluster_id or replicas[0].name}",
+            wanted,
+            typed,
+            "they slow down other clients",
         )
     chosen = service.choose(facts, benches)
     measured = service.measure(

@@ -11,10 +11,12 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import brief
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
 from hsmctl.key.commands.import_export import (
@@ -25,13 +27,14 @@ from hsmctl.key.commands.import_export import (
     show_imported,
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.import_export import KeyMove
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_data import Subject
 from hsmctl.token.rules.key_name import KeyName
 
 if TYPE_CHECKING:
-    from hsmctl.token.ports import Token
+    from hsmctl.token.io.agent_tokens import Token
     from hsmctl.token.rules.replica import Replica
 
 
@@ -86,7 +89,7 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
 
 
 @verb("csr", "hsmctl key csr tls-2027 --subject CN=www.example.com,O=Example --host www.example.com --out tls.csr")
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @_subject_options
 @with_token_options
 def request_certificate(
@@ -94,7 +97,7 @@ def request_certificate(
 ) -> int:
     """Create a certificate signing request for a key on a token."""
     name = KeyName.parse(key)
-    pem = session.hsmctl.keys.certificates.request(
+    pem = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
     )
     return session.show(REQUESTED, write_or_return(key, "csr", out, pem))
@@ -105,7 +108,7 @@ def request_certificate(
     "hsmctl key selfsign root-2027 --subject CN=Root --ca --days 3650 --out root.pem",
     "hsmctl key selfsign tls-2027 --subject CN=localhost --host localhost --out tls.pem",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @_subject_options
 @click.option(
     "--days", type=click.IntRange(1, 36_500), default=365, show_default=True, help="Days until the certificate expires."
@@ -126,7 +129,7 @@ def sign_own_certificate(
 ) -> int:
     """Create a self-signed certificate for a key on a token."""
     name = KeyName.parse(key)
-    pem = session.hsmctl.keys.certificates.self_signed(
+    pem = session.connection.use(KeyCertificates).self_signed(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
     )
     return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem))
@@ -155,43 +158,46 @@ def import_certificate(
 
     Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
     """
+    from hsmctl.key.io.key_files import KeyFormats
+
     check_change_allowed(session, choice, break_glass)
-    services = session.hsmctl.keys
-    found = services.formats.certificates(
+    connection = session.connection
+    found = KeyFormats().certificates(
         read_all(file, "certificate", choice.seconds), passphrase_of(file, passphrase_file)
     )
     name = None if key is None else KeyName.parse(key)
     choice = choice.of(name.uri) if name else choice
     replicas, key_id, imported = choice.single_token(), b"", found[0]
     if name:
-        owner, imported = services.certificates.of_key(replicas, name, found, seconds=choice.seconds)
+        owner, imported = connection.use(KeyCertificates).of_key(replicas, name, found, seconds=choice.seconds)
         key_id = owner.identity.key_id
     elif len(found) > 1:
         raise UsageError("which certificate?", f"{file} holds {len(found)} certificates", "name its key with --key KEY")
     wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id, allow_duplicate=allow_duplicate)
-    made = services.move.import_object(replicas, imported, wanted, seconds=choice.seconds)
+    made = connection.use(KeyMove).import_object(replicas, imported, wanted, seconds=choice.seconds)
     if len(found) > 1:
         session.out.say(f"note: of the {len(found)} certificates in the file, only that of the key was stored")
     return show_imported(session, choice, CERTIFICATE_IMPORTED, made, imported.says)
 
 
 @verb("export", "hsmctl key cert export tls-2027")
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.option("--format", "encoding", type=click.Choice(["pem", "der"]), default="pem", show_default=True)
 @out_option
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a certificate from the token."""
+    from hsmctl.key.io.key_files import KeyFormats
     from hsmctl.token.token_opener import find_one
 
-    name, services = KeyName.parse(key), session.hsmctl.keys
+    name, connection = KeyName.parse(key), session.connection
     classes = (ObjectClass.CERTIFICATE,)
 
     def look(at: Replica, token: Token) -> bytes:
         found = find_one(token, name, classes, at.name)
-        return services.formats.public(found, token.objects.values(found), encoding)
+        return KeyFormats().public(found, token.objects.values(found), encoding)
 
-    data = services.door.look(choice.single_token(name.uri), choice.seconds, look)
+    data = connection.token_opener.look(choice.single_token(name.uri), choice.seconds, look)
     return session.show(CERTIFICATE_EXPORTED, write_or_return(key, encoding, out, data))
 
 
@@ -199,7 +205,7 @@ def export_certificate(session: Session, choice: TokenChoice, key: str, encoding
 @with_token_options
 def list_certificates(session: Session, choice: TokenChoice) -> int:
     """List the certificates on a token."""
-    replica, held = session.hsmctl.keys.certificates.held(choice.single_token(), seconds=choice.seconds)
+    replica, held = session.connection.use(KeyCertificates).held(choice.single_token(), seconds=choice.seconds)
     rows = tuple(
         TokenCertificateRow(
             label=text(each.key.identity.label),

@@ -11,17 +11,21 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.base.settings import ContextKind
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
+from hsmctl.key.change import KeyChange
 from hsmctl.key.commands.key_table import COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
+from hsmctl.key.copy import KeyCopy
+from hsmctl.key.rotation import KeyRotate
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_purpose import parse_attributes
 
 if TYPE_CHECKING:
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.key.change_plans import ChangeScope, ChooseKeys
+    from hsmctl.key.change import ChangeScope, ChooseKeys
     from hsmctl.key.rules.copy_rules import CopyEnd
 
 _FILTER = "All keys that match these terms; they are shown first."
@@ -30,7 +34,7 @@ _FILTER = "All keys that match these terms; they are shown first."
 def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
     """The argument and option that choose the keys."""
     click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)(function)
-    click.argument("keys", nargs=-1, metavar="[KEY]...")(function)
+    click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")(function)
     return function
 
 
@@ -54,7 +58,9 @@ def delete_keys(
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.keys.change.plan_delete(_scope(choice, names), pick, now=now, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_delete(
+            _scope(choice, names), pick, now=now, seconds=choice.seconds
+        ),
     )
 
 
@@ -70,7 +76,7 @@ def disable_keys(
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.keys.change.plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
 
@@ -86,12 +92,12 @@ def enable_keys(
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.keys.change.plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
     )
 
 
 @verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set tls derive=true --dry-run")
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("attributes", nargs=-1, required=True, metavar="NAME=BOOL...")
 @changes
 @with_token_options
@@ -109,12 +115,12 @@ def set_attributes(
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.keys.change.plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
     )
 
 
 @verb("rename", "hsmctl key rename tls tls-2026")
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("label")
 @changes
 @with_token_options
@@ -125,7 +131,7 @@ def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, ke
     return run_change(
         session,
         options,
-        lambda: session.hsmctl.keys.change.plan_set(
+        lambda: session.connection.use(KeyChange).plan_set(
             _scope(choice, [name]), lambda keys: [_one_of_equal_keys(name, keys)], wanted, seconds=choice.seconds
         ),
     )
@@ -136,11 +142,11 @@ def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, ke
     "hsmctl key copy data-2027 --from alpha --to beta --confirm beta",
     "hsmctl key copy --filter 'app-* class:secret' --from hsm-aaaaaaaaaaa --to vault --dry-run",
 )
-@click.argument("keys", nargs=-1, metavar="[KEY]...")
+@click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")
 @click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)
 @click.option("--from", "source", metavar="TOKEN", required=True, help="Token or HSM that holds the keys.")
 @click.option("--to", "target", metavar="TOKEN", required=True, help="Token or HSM to copy to.")
-@click.option("--cluster", metavar="ID", help="Cluster id or name, if one end is an HSM.")
+@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if one end is an HSM.")
 @changes
 def copy_keys(
     session: Session,
@@ -162,7 +168,7 @@ def copy_keys(
     def plan() -> Plan:
         here, there = (_copy_end(session, name, cluster) for name in (source, target))
         account = _account(session) if here.cluster_id or there.cluster_id else ""
-        return session.hsmctl.keys.copy.plan(here, there, pick, account)
+        return session.connection.use(KeyCopy).plan(here, there, pick, account)
 
     return run_change(session, options, plan)
 
@@ -172,7 +178,7 @@ def copy_keys(
     "hsmctl key rotate data-2026 --label data-2027",
     "hsmctl key rotate tls-2026 --label tls-2027 --disable-old --dry-run",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.option("--label", required=True, help="Label of the new key.")
 @click.option("--disable-old", is_flag=True, help="Disable the old key when every HSM has the new one.")
 @changes
@@ -188,7 +194,7 @@ def rotate_key(
 
     def plan() -> Plan:
         scope = _scope(choice, [name])
-        return session.hsmctl.keys.rotate.plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
+        return session.connection.use(KeyRotate).plan(scope, name, label, disable=disable_old, seconds=choice.seconds)
 
     return run_change(session, options, plan)
 
@@ -229,25 +235,25 @@ def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
 
 def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
     """The replicas to change, with the available backups."""
-    from hsmctl.key.change_plans import ChangeScope
+    from hsmctl.key.change import ChangeScope
 
-    facade = choice.session.hsmctl
+    connection = choice.session.connection
     replicas = _token_of_all(choice, names).whole_cluster()
-    realm = replicas[0].realm or None
-    if realm is None:
+    cluster_id = replicas[0].cluster_id or None
+    if cluster_id is None:
         return ChangeScope(
             replicas=replicas,
             cluster_id=None,
             account="",
             region="",
         )
-    cluster = facade.cluster.show(realm)
+    cluster = connection.account.cluster(cluster_id)
     return ChangeScope(
         replicas=replicas,
-        cluster_id=realm,
+        cluster_id=cluster_id,
         account=_account(choice.session),
-        region=facade.aws.plane.region,
-        backups=tuple(facade.aws.plane.backups(realm)),
+        region=connection.aws.plane.region,
+        backups=tuple(connection.aws.plane.backups(cluster_id)),
         retention_days=cluster.backup_retention_days,
     )
 
@@ -256,26 +262,26 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
     """One end of a copy: a token of the context, or an HSM of the cluster."""
     from hsmctl.key.rules.copy_rules import CopyEnd
 
-    facade = session.hsmctl
-    name = token_name(facade.context, name)
-    entry = next((entry for entry in facade.context.tokens if entry.name == name), None)
+    connection = session.connection
+    name = token_name(connection.context, name)
+    entry = next((entry for entry in connection.context.tokens if entry.name == name), None)
     if entry is not None:
-        (replica,) = named(facade.token_replicas(), [name])
+        (replica,) = named(connection.token_replicas(), [name])
         return CopyEnd(replica=replica, serial=entry.serial, cluster_id=entry.cluster or None)
     if not name.startswith("hsm-"):
-        known = ", ".join(entry.name for entry in facade.context.tokens) or "none"
+        known = ", ".join(entry.name for entry in connection.context.tokens) or "none"
         raise Conflict(
             f"unknown token {name}", f"the context has {known}", "hsmctl token list; for an HSM, give its hsm- id"
         )
-    found = facade.cluster.only(cluster)
-    (replica,) = named(facade.replicas(found), [name])
-    lab = facade.context.kind is ContextKind.LAB
+    found = connection.account.only(cluster)
+    (replica,) = named(connection.replicas(found), [name])
+    lab = connection.context.kind is ContextKind.LAB
     return CopyEnd(replica=replica, cluster_id=found.cluster_id, lab=lab)
 
 
 def _account(session: Session) -> str:
-    facade = session.hsmctl
-    return facade.aws.identity(facade.context.account_id).caller().account
+    connection = session.connection
+    return connection.aws.identity(connection.context.account_id).caller().account
 
 
 verbs = (copy_keys, disable_keys, enable_keys, set_attributes, rename_key, rotate_key, delete_keys)

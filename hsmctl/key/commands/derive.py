@@ -12,6 +12,7 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -21,6 +22,8 @@ from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.derive import KeyDerive
+from hsmctl.key.keys import Keys
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.algorithms import HASHES
@@ -71,7 +74,7 @@ class _New:
     "hsmctl key derive master --hkdf sha256 --info 'tenant 42' --label tenant-42 --for data",
     "hsmctl key derive master --hkdf sha384 --salt 0a0b0c --info session --bits 384 --out secret.bin",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.option(
     "--peer",
     type=click.Path(dir_okay=False),
@@ -125,6 +128,8 @@ def derive_secret(
 
     The ECDH secret is the raw result: apply a key derivation function before you use it as a key.
     """
+    from hsmctl.key.io.key_files import KeyFormats
+
     if bool(peer) == bool(hkdf):
         raise UsageError("which method?", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
     only_for(("HKDF",), "HKDF" if hkdf else "ECDH", {"--salt": salt, "--info": info, "--bits": bits != _BITS})
@@ -136,13 +141,13 @@ def derive_secret(
         raise UsageError(
             "which output?", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
-    name, services = KeyName.parse(key), session.hsmctl.keys
+    name, connection = KeyName.parse(key), session.connection
     replicas = choice.single_token(name.uri)
     if peer:
-        other = services.formats.peer(read_all(peer, "public key", choice.seconds))
-        secret = services.derive.agree(replicas, name, other, seconds=choice.seconds)
+        other = KeyFormats().peer(read_all(peer, "public key", choice.seconds))
+        secret = connection.use(KeyDerive).agree(replicas, name, other, seconds=choice.seconds)
     else:
-        secret = services.derive.expand(replicas, name, how, _whole_bytes(bits), seconds=choice.seconds)
+        secret = connection.use(KeyDerive).expand(replicas, name, how, _whole_bytes(bits), seconds=choice.seconds)
     done = write_pieces(key, f"hkdf {hkdf}" if hkdf else "ecdh", out, [secret], secret=True)
     shown = KeyDerived(key=key, algorithm=done.algorithm, written_to=done.written_to, bytes=done.bytes)
     return session.show(DERIVED, shown)
@@ -157,10 +162,10 @@ def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism,
         purpose=Purpose(new.purpose) if new.purpose else None,
     )
     name = KeyName.parse(key)
-    made: Key = session.hsmctl.keys.derive.key(
+    made: Key = session.connection.use(KeyDerive).key(
         choice.single_token(name.uri), name, how, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
     )
-    seen = session.hsmctl.key.seen((made,), choice.whole_cluster(name.uri), seconds=choice.seconds)
+    seen = session.connection.use(Keys).seen((made,), choice.whole_cluster(name.uri), seconds=choice.seconds)
     shown = KeyDerived(
         key=key,
         algorithm=f"hkdf {how.hash}",

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.file_input import read_parts, time_for
@@ -93,7 +94,7 @@ _OPTIONS = (
     "hsmctl key encrypt backup-key dump.sql --algorithm aes-ctr --out dump.sql.enc",
     "hsmctl key encrypt pin-key block.bin --algorithm aes-gcm --aad 01 --out block.enc",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @_cipher_options
 @with_token_options
@@ -103,25 +104,33 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     AES-CBC and AES-CTR take files of any size but do not detect changes. AES-GCM takes about 16 KB at most.
     The default time limit grows by a second for each MiB.
     """
+    from hsmctl.key.encryption import KeyEncryption
+
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
-    made = session.hsmctl.keys.encryption.encrypt(replicas, name, read_parts(file, seconds), how, seconds=seconds)
+    made = session.connection.use(KeyEncryption).encrypt(
+        replicas, name, read_parts(file, seconds), how, seconds=seconds
+    )
     short = f"a random IV of {how.iv_size} bytes can repeat, which reveals the data; {GCM_IV_BYTES} bytes are usual"
     warnings = (short,) if how.iv_size < GCM_IV_BYTES else ()
     return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
 
 
 @verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql")
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--iv", "--nonce", metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it.")
 @_cipher_options
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
+    from hsmctl.key.encryption import KeyEncryption
+
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
-    made = session.hsmctl.keys.encryption.decrypt(replicas, name, read_parts(file, seconds), how, seconds=seconds)
+    made = session.connection.use(KeyEncryption).decrypt(
+        replicas, name, read_parts(file, seconds), how, seconds=seconds
+    )
     return session.show(DECRYPTED, write_pieces(key, how.algorithm, out, made, secret=True))
 
 

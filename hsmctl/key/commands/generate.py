@@ -11,12 +11,14 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
+from hsmctl.key.keys import Keys
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
 from hsmctl.token.rules.key_purpose import (
     Purpose,
@@ -28,7 +30,7 @@ from hsmctl.token.rules.key_purpose import (
 )
 
 if TYPE_CHECKING:
-    from hsmctl.key.list_and_generate import CreatedKeys
+    from hsmctl.key.keys import CreatedKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +54,7 @@ class KeyMade:
 @click.argument(
     "kind", type=click.Choice([kind.value for kind in KeyKind], case_sensitive=False), metavar="AES|RSA|EC|GENERIC|…"
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--label", required=True, help="CKA_LABEL, by which people find it.")
 @click.option("--size", help="Length in bits, or the curve of an EC key. Default: 256, 2048 (RSA) or P-256 (EC).")
 @click.option("--id", "key_id", metavar="HEX", help="Id of the new key (CKA_ID). Default: random.")
@@ -71,14 +73,10 @@ class KeyMade:
 )
 @click.option("--extractable", is_flag=True, help="Allow the key to be exported (wrapped).")
 @click.option("--allow-duplicate", is_flag=True, help="Create the key even if its label or id is already in use.")
-@click.option("--on", "replica", metavar="HSM", help="HSM or token on which to create the key.")
 @click.option(
-    "--deadline",
-    type=Seconds(),
-    default="30s",
-    show_default=True,
-    help="Time limit for the key to appear on every HSM.",
+    "--on", "replica", type=Completed("replica"), metavar="HSM", help="HSM or token on which to create the key."
 )
+@timeout_option("30s", "Time limit for the key to appear on every HSM.")
 @break_glass_option
 def generate_key(
     session: Session,
@@ -100,11 +98,11 @@ def generate_key(
     kind_of_key, told = KeyKind(kind.lower()), parse_attributes(named)
     attributes = attributes_for(kind_of_key, Purpose(purpose) if purpose else None, told)
     spec = _spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
-    session.hsmctl.break_glass = break_glass
-    session.hsmctl.check_may_write()
+    session.connection.break_glass = break_glass
+    session.connection.check_may_write()
     session.check_account(cluster)
     choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
-    made = session.hsmctl.key.generate(
+    made = session.connection.use(Keys).generate(
         choice.whole_cluster(), spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
     )
     code = ExitCode.PARTIAL if made.missing_on else ExitCode.OK

@@ -11,7 +11,8 @@ import click
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.secret_prompt import ask
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -21,6 +22,8 @@ from hsmctl.key.commands.file_output import out_option, write_or_return, written
 from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.import_export import KeyMove
+from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
@@ -132,13 +135,15 @@ def import_key(
 
     The file can be PEM, DER, PKCS#8, PKCS#12, JWK, an OpenSSH key, or plain bytes, also as hex or base64.
     """
-    imported = session.hsmctl.keys.formats.parse(
+    from hsmctl.key.io.key_files import KeyFormats
+
+    imported = KeyFormats().parse(
         read_all(file, "key", choice.seconds), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
     )
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
-    key = session.hsmctl.keys.move.import_object(choice.single_token(), imported, wanted, seconds=choice.seconds)
+    key = session.connection.use(KeyMove).import_object(choice.single_token(), imported, wanted, seconds=choice.seconds)
     _warn_about_copies(session, imported)
     return show_imported(session, choice, IMPORTED, key, imported.says, wanted)
 
@@ -149,14 +154,16 @@ def import_key(
     "hsmctl key export jwt-2027 --format jwk --out jwt.json",
     "hsmctl key export 'pkcs11:object=root;type=cert' --format der --out root.der",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.option("--format", "encoding", type=click.Choice(["pem", "der", "jwk", "ssh"]), default="pem", show_default=True)
 @out_option
 @with_token_options
 def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a public key or certificate. For private and secret keys, use `key wrap`."""
     name = KeyName.parse(key)
-    found, data = session.hsmctl.keys.move.public(choice.single_token(name.uri), name, encoding, seconds=choice.seconds)
+    found, data = session.connection.use(KeyMove).public(
+        choice.single_token(name.uri), name, encoding, seconds=choice.seconds
+    )
     return session.show(
         EXPORTED, write_or_return(uri_of(found.identity, fingerprint=name.uri.fingerprint), encoding, out, data)
     )
@@ -165,7 +172,7 @@ def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, o
 def passphrase_of(file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
     """The function that reads or asks for the passphrase of a file."""
     source = Source(SourceKind.FILE, (str(passphrase_file),)) if passphrase_file else Source(SourceKind.PROMPT)
-    return functools.partial(read_secret, source, lambda: ask(f"passphrase of {file}"))
+    return functools.partial(read_secret, source, lambda: ask(Prompt(PromptKind.PASSPHRASE, file)))
 
 
 def show_imported(
@@ -177,7 +184,7 @@ def show_imported(
     wanted: ImportOptions | None = None,
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
-    seen = session.hsmctl.key.seen((key,), choice.whole_cluster(), seconds=choice.seconds)
+    seen = session.connection.use(Keys).seen((key,), choice.whole_cluster(), seconds=choice.seconds)
     row = key_row(key, fingerprint=seen.fingerprint(key))
     shown = ImportedKey(key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on)
     code = ExitCode.PARTIAL if seen.missing_on else ExitCode.OK
@@ -187,8 +194,8 @@ def show_imported(
 
 def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str) -> None:
     """Raise an error if the context or the account does not allow changes."""
-    session.hsmctl.break_glass = break_glass
-    session.hsmctl.check_may_write()
+    session.connection.break_glass = break_glass
+    session.connection.check_may_write()
     session.check_account(choice.cluster)
 
 

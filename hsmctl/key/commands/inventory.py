@@ -21,7 +21,8 @@ from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
-from hsmctl.key.list_and_generate import Listing
+from hsmctl.key.io.cyclonedx import cyclonedx_document
+from hsmctl.key.keys import Keys, Listing
 
 _CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
 
@@ -48,7 +49,7 @@ class KeyInventory:
 @with_token_options
 def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     """Count the objects on a token by type. With -o csv or cyclonedx, export every object."""
-    listing = session.hsmctl.key.list(choice.replicas(), seconds=choice.seconds)
+    listing = session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
     label, seen = choice.label(listing.replica), listing.inventory
     found = KeyInventory(
         replica=listing.replica.name,
@@ -108,7 +109,7 @@ def _csv(found: KeyInventory) -> str:
 
 
 def _bill(session: Session, listing: Listing) -> str:
-    return session.hsmctl.keys.bill(listing.replica.name, listing.inventory.keys).decode()
+    return cyclonedx_document(listing.replica.name, listing.inventory.keys, session.connection.clock.now()).decode()
 
 
 INVENTORY: View[KeyInventory] = View(

@@ -9,6 +9,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
@@ -43,7 +44,7 @@ class CertificateWritten:
     "hsmctl key issue root-2027 issuing.csr --for ca --out issuing.pem",
     "hsmctl key issue issuing-2027 tls.csr --host www.example.com --chain --out fullchain.pem",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("csr", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option(
     "--for",
@@ -100,6 +101,8 @@ def issue_certificate(
     Only the public key, the subject and the alternative names are taken from the request; --for decides what the
     certificate permits. It never expires after its CA, and it is recorded in the journal.
     """
+    from hsmctl.key.certificates import CertificateIssuer
+
     name, profile = KeyName.parse(key), CertificateProfile(purpose)
     order = CertificateOrder(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
@@ -108,7 +111,7 @@ def issue_certificate(
     ca_file = read_all(ca_cert, "certificate", choice.seconds) if ca_cert else b""
     if ca_cert and not ca_file:
         raise UsageError(ca_cert, "the file is empty", "give the CA's certificate")
-    issued = session.hsmctl.keys.issuer.issue(
+    issued = session.connection.use(CertificateIssuer).issue(
         choice.single_token(name.uri), name, request, order, ca_file=ca_file, seconds=choice.seconds
     )
     done = write_or_return(key, "certificate", out, issued.chain if chain else issued.pem)

@@ -12,17 +12,19 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.base.text_format import counted_of, shortened, user_names
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.key_table import COLUMNS, KeyRow, filter_cells, fingerprint, key_row, key_rows, key_table
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.keys import Keys
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName
 
 if TYPE_CHECKING:
-    from hsmctl.token.ports import Token
+    from hsmctl.token.io.agent_tokens import Token
     from hsmctl.token.rules.replica import Replica
 
 _SORTS: Mapping[str, Callable[[Key], tuple[object, ...]]] = {
@@ -64,14 +66,16 @@ class KeyShown:
     "hsmctl key list --on hsm-aaaaaaaaaaa -o wide",
     "hsmctl key list -o jsonl",
 )
-@click.argument("cluster", required=False)
-@click.option("--on", metavar="HSM", help="HSM or token to use. Default: the first that answers.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--on", type=Completed("replica"), metavar="HSM", help="HSM or token to use. Default: the first that answers."
+)
 @click.option(
     "--filter", "terms", metavar="TERMS", default="", help="Show only matching keys: text, !text, te*t, column:value."
 )
 @click.option("--sort", type=click.Choice(list(_SORTS)), default="label", show_default=True, help="Sort order.")
 @click.option("--limit", type=click.IntRange(1), metavar="N", help="Maximum number of keys.")
-@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit.")
+@timeout_option("30s")
 def list_keys(
     session: Session, cluster: str | None, on: str | None, terms: str, sort: str, limit: int | None, deadline: float
 ) -> int:
@@ -95,7 +99,7 @@ def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> 
     "hsmctl key show 'pkcs11:object=tls;type=public' -o json",
     "hsmctl key show id:0a01 --on hsm-aaaaaaaaaaa",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @with_token_options
 def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     """Show one key with its attributes and public values."""
@@ -108,14 +112,14 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
         shown = key_row(found, choice.label(replica), name.uri.fingerprint)
         return KeyShown(replica=replica.name, key=shown, values=token.objects.values(found))
 
-    return session.show(SHOWN, session.hsmctl.keys.door.look(choice.replicas(name.uri), choice.seconds, look))
+    return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look))
 
 
 def _list(choice: TokenChoice, query: str, sort: str, limit: int | None) -> KeyList:
     wanted = Filter.parse(query, COLUMNS)
     if query.strip() and not wanted:
         raise UsageError(f"--filter {query}", "it has no search terms", "--filter 'db-* class:secret'")
-    listing = choice.session.hsmctl.key.list(choice.replicas(), seconds=choice.seconds)
+    listing = choice.session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
     label = choice.label(listing.replica)
     inventory = listing.inventory
     rows = key_rows(sorted(inventory.keys, key=_SORTS[sort]), label)

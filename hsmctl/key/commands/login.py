@@ -14,7 +14,8 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.token.ports import RefusedLogin
+from hsmctl.key.refused_logins import RefusedLogins
+from hsmctl.token.login import RefusedLogin
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,14 +33,14 @@ class LoginRow:
 @verb("status", "hsmctl login status")
 def status(session: Session) -> int:
     """List users whose PIN was refused; hsmctl does not try these PINs again."""
-    return session.show_local(STATUS, _rows(session.unbound.logins.refused()))
+    return session.show_local(STATUS, _rows(session.without_context.use(RefusedLogins).refused()))
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")
 @click.argument("user", required=False)
 def reset(session: Session, user: str | None) -> int:
     """Allow refused PINs to be tried again. Five wrong PINs lock the user on the HSMs."""
-    return session.show_local(RESET, _rows(session.unbound.logins.reset(user)))
+    return session.show_local(RESET, _rows(session.without_context.use(RefusedLogins).reset(user)))
 
 
 noun = Noun("login", "Show and reset refused PINs.", status, reset)

@@ -15,6 +15,7 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, write_output
 from hsmctl.base.text_format import clipped
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -94,7 +95,7 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
     "hsmctl key sign tls-2027 --hash sha384 --der --out sig.der -",
     "hsmctl key sign 'pkcs11:object=root;type=private' digest.bin --prehashed --algorithm rsa-pss",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=NEW_PATH, help="Write the signature to this file.")
 @_signing_options
@@ -109,7 +110,7 @@ def sign_file(
 
 
 @verb("mac", "hsmctl key mac webhook message.json", "hsmctl key mac pin-block --algorithm cmac block.bin -o name")
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=NEW_PATH, help="Write the MAC to this file.")
 @click.option(
@@ -130,7 +131,7 @@ def mac_file(
     "hsmctl key verify code-sign release.tar.gz --signature release.sig",
     "hsmctl key verify tls-2027 message --signature sig.der --der",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option(
     "--signature",
@@ -144,10 +145,14 @@ def verify_file(
     session: Session, choice: TokenChoice, key: str, file: str, signature: str, options: SignatureOptions
 ) -> int:
     """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
+    from hsmctl.key.signatures import KeyUse
+
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     raw = read_all(signature, "signature", choice.seconds)
-    why = session.hsmctl.keys.use.why_invalid(replicas, name, read_parts(file, seconds), raw, options, seconds=seconds)
+    why = session.connection.use(KeyUse).why_invalid(
+        replicas, name, read_parts(file, seconds), raw, options, seconds=seconds
+    )
     checked = SignatureChecked(key=key, fits=why is None, why=why)
     return session.show(CHECKED, checked, code=ExitCode.OK if checked.fits else ExitCode.NO)
 
@@ -155,9 +160,11 @@ def verify_file(
 def _sign(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
+    from hsmctl.key.signatures import KeyUse
+
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
-    made = session.hsmctl.keys.use.sign(replicas, name, read_parts(file, seconds), options, seconds=seconds)
+    made = session.connection.use(KeyUse).sign(replicas, name, read_parts(file, seconds), options, seconds=seconds)
     if out is not None:
         write_output(out, NEW_FILE, made.signature)
     document = SignatureMade(

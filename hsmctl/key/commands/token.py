@@ -20,7 +20,7 @@ from hsmctl.token.rules.return_values import explain
 from hsmctl.token.token_opener import time_share
 
 if TYPE_CHECKING:
-    from hsmctl.token.ports import Token
+    from hsmctl.token.io.agent_tokens import Token
     from hsmctl.token.rules.replica import Replica
 
 
@@ -77,10 +77,10 @@ class TokenDoctor:
 @with_token_options
 def list_tokens(session: Session, choice: TokenChoice) -> int:
     """List the tokens of the context. In a lab, its HSMs are listed too."""
-    replicas, clock = choice.all(), session.hsmctl.clock
+    replicas, clock = choice.all(), session.connection.clock
     for replica in replicas:  # prompts do not count for the time limit
         with suppress(UsageError, Conflict, Unreachable):  # the token's row names the cause
-            session.hsmctl.login(replica)
+            session.connection.login(replica)
     end, last = clock.monotonic() + choice.seconds, len(replicas) - 1
     rows = tuple(_row(session, each, time_share(end, clock, last - place)) for place, each in enumerate(replicas))
     failed = any(shown.error for shown in rows)
@@ -96,7 +96,7 @@ def show_token(session: Session, choice: TokenChoice) -> int:
         facts = token.objects.describe()
         return TokenShown(name=replica.name, uri=_uri(facts), facts=facts)
 
-    return session.show(SHOWN, session.hsmctl.keys.door.look(choice.replicas(), choice.seconds, look))
+    return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(), choice.seconds, look))
 
 
 @verb("doctor", "hsmctl token doctor", "hsmctl token doctor --on alpha -o json")
@@ -111,7 +111,7 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
         facts = token.objects.describe()
         return TokenDoctor(name=replica.name, tried=tuple(_tried_row(facts, each) for each in token.objects.probe()))
 
-    found = session.hsmctl.keys.door.change(choice.single_token(), choice.seconds, look)
+    found = session.connection.token_opener.change(choice.single_token(), choice.seconds, look)
     broken = any(shown.named and not shown.works for shown in found.tried)
     return session.show(EXAMINED, found, code=ExitCode.NO if broken else ExitCode.OK)
 
@@ -122,7 +122,7 @@ noun = Noun("token", "Show and test PKCS#11 tokens.", list_tokens, show_token, e
 def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     """Describe a token, or report the error. A refused login stops the list: other tokens may use the same PIN."""
     try:
-        facts = session.hsmctl.keys.door.look([replica], seconds, lambda _, token: token.objects.describe())
+        facts = session.connection.token_opener.look([replica], seconds, lambda _, token: token.objects.describe())
     except Denied:
         raise
     except HsmctlError as error:

@@ -12,8 +12,8 @@ import click
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session, named
-from hsmctl.cli.verb import Seconds
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class TokenChoice:
     @property
     def seconds(self) -> float:
         """What is left of the time limit; at least a sixth of it, because a prompt may have used it up."""
-        return max(self.time_limit / 6, self.time_limit - self.session.lived())
+        return max(self.time_limit / 6, self.time_limit - self.session.age())
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.
@@ -48,7 +48,7 @@ class TokenChoice:
             return self
         if self.name is None:
             return replace(self, name=str(uri))
-        context = self.session.hsmctl.context
+        context = self.session.connection.context
         chosen = token_name(context, self.name)
         entry = next((entry for entry in context.tokens if entry.name == chosen), None)
         is_unknown = not (entry and entry.label and uri.token) and not _entries(context, uri)
@@ -62,7 +62,7 @@ class TokenChoice:
         Raises:
             Conflict: The named token does not exist.
         """
-        context = self.session.hsmctl.context
+        context = self.session.connection.context
         wanted = (self.of(uri) if uri else self).name
         if wanted is None:
             return self.session.replicas(self.cluster)
@@ -74,9 +74,9 @@ class TokenChoice:
 
     def all(self) -> tuple[Replica, ...]:
         """Like `replicas`; in a lab without a selection, also the context's tokens."""
-        context = self.session.hsmctl.context
+        context = self.session.connection.context
         beside = self.name is None and context.kind is ContextKind.LAB and bool(context.tokens)
-        return (*(self.session.hsmctl.token_replicas() if beside else ()), *self.replicas())
+        return (*(self.session.connection.token_replicas() if beside else ()), *self.replicas())
 
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Like `single_token`, followed by the cluster's other HSMs, for changes that every HSM must show.
@@ -86,11 +86,11 @@ class TokenChoice:
         """
         first = self.single_token(uri)
         # Only the HSMs of one cluster hold the same keys; the tokens of a context are unrelated.
-        if self.name is None or not first[0].realm:
+        if self.name is None or not first[0].cluster_id:
             return first
-        in_lab = self.session.hsmctl.context.kind is ContextKind.LAB
-        beside = self.session.replicas(first[0].realm if in_lab else self.cluster)
-        return (*first, *(each for each in beside if each.realm == first[0].realm and each not in first))
+        in_lab = self.session.connection.context.kind is ContextKind.LAB
+        beside = self.session.replicas(first[0].cluster_id if in_lab else self.cluster)
+        return (*first, *(each for each in beside if each.cluster_id == first[0].cluster_id and each not in first))
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Like `replicas`, for changing or using a key: with several unrelated tokens, one must be selected.
@@ -99,14 +99,14 @@ class TokenChoice:
             UsageError: No token was selected.
         """
         found = self.replicas(uri)
-        if len({each.realm or each.name for each in found}) > 1:
+        if len({each.cluster_id or each.name for each in found}) > 1:
             names = ", ".join(each.name for each in found)
             raise UsageError("which token?", f"the context has several unrelated tokens: {names}", "--on NAME")
         return found
 
     def label(self, replica: Replica) -> str:
         """The token's label for URIs; empty if it is unknown."""
-        entries = self.session.hsmctl.context.tokens
+        entries = self.session.connection.context.tokens
         return next((entry.label for entry in entries if entry.name == replica.name), "")
 
 
@@ -163,11 +163,16 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
         return function(session, choice=choice, **typed)
 
     for option in (
-        click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit."),
+        timeout_option("30s"),
         click.option(
-            "--on", metavar="HSM", help="HSM or token to use, by name or URI. Default: the first that answers."
+            "--on",
+            type=Completed("replica"),
+            metavar="HSM",
+            help="HSM or token to use, by name or URI. Default: the first that answers.",
         ),
-        click.option("--cluster", metavar="ID", help="Cluster id or name, if the context has several."),
+        click.option(
+            "--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if the context has several."
+        ),
     ):
         option(call)
     return call

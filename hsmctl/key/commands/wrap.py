@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.encrypt import mgf_option, oaep_label_option
@@ -13,6 +14,7 @@ from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.import_export import KeyMove
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import KeyKind
@@ -52,8 +54,8 @@ _algorithm_option = click.option(
     "hsmctl key wrap data-2027 --by backup-kek --out data-2027.wrapped",
     "hsmctl key wrap tls-2027 --by partner --algorithm rsa-aes --out tls.wrapped",
 )
-@click.argument("key")
-@click.option("--by", required=True, metavar="KEY", help="Wrapping key.")
+@click.argument("key", type=Completed("key"))
+@click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Wrapping key.")
 @_algorithm_option
 @_hash_option
 @mgf_option
@@ -76,7 +78,7 @@ def wrap_key(
     """Export a key, wrapped with another key of the same token."""
     check_change_allowed(session, choice, break_glass)
     name, wrapping = KeyName.parse(key), KeyName.parse(by)
-    made = session.hsmctl.keys.move.wrap(
+    made = session.connection.use(KeyMove).wrap(
         choice.of(wrapping.uri).single_token(name.uri),
         name,
         wrapping,
@@ -88,7 +90,7 @@ def wrap_key(
 
 @verb("unwrap", "hsmctl key unwrap data-2027.wrapped --by backup-kek --kind aes --label data-2027 --for data")
 @click.argument("file", type=_FILE)
-@click.option("--by", required=True, metavar="KEY", help="Unwrapping key.")
+@click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Unwrapping key.")
 @click.option("--kind", type=click.Choice(_UNWRAPPED), required=True, help="Type of the wrapped key.")
 @_algorithm_option
 @_hash_option
@@ -113,7 +115,7 @@ def unwrap_key(
     check_change_allowed(session, choice, break_glass)
     data, unwrapping = read_all(file, "wrapped key", choice.seconds), KeyName.parse(by)
     choice = choice.of(unwrapping.uri)
-    key = session.hsmctl.keys.move.unwrap(
+    key = session.connection.use(KeyMove).unwrap(
         choice.single_token(),
         data,
         unwrapping,

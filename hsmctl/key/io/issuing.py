@@ -12,20 +12,21 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.key.io.certificate_fields import (
+from hsmctl.key.io.certificates import (
     alternative_names,
+    certificate_facts,
+    certified_key,
     extension,
     is_authority,
     key_usage,
     new_certificate,
     parse_subject,
 )
-from hsmctl.key.io.certificates import certificate_facts, certified_key
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
 from hsmctl.key.io.public_keys import RSA_PSS_OID
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile, IssuedCertificate
-from hsmctl.token.ports import Sign
+from hsmctl.token.rules.key_data import Sign
 
 _PURPOSES = {
     CertificateProfile.SERVER: ExtendedKeyUsageOID.SERVER_AUTH,

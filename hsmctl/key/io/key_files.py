@@ -44,7 +44,7 @@ _CONTENTS = {"private": Content.PRIVATE, "public": Content.PUBLIC, "certificate"
 _ONE_BY_ONE = "import the key with --kind private, and its certificate with: hsmctl key cert import FILE --key KEY"
 
 
-class CryptographyFormats:
+class KeyFormats:
     """Reads and writes keys in file formats."""
 
     def parse(
@@ -98,7 +98,7 @@ class CryptographyFormats:
         return _encoded_key(public_key(key, values), encoding)
 
     def encoded(self, public: bytes, encoding: str) -> bytes:
-        """Convert a public key from DER to a file format."""
+        """Convert a public key from DER to pem, jwk or ssh."""
         return _encoded_key(load_public_key(public), encoding)
 
     def raw_signature(self, der: bytes, size: int = 0) -> bytes:
@@ -138,7 +138,7 @@ class CryptographyFormats:
         return Peer(point, (public.curve.key_size + 7) // 8, EC_NAMES.get(public.curve.name, public.curve.name))
 
     def seal(self, modulus: bytes, exponent: bytes, hash_name: str, data: bytes) -> tuple[bytes, bytes]:
-        """Wrap data under a new AES-256 key, and that key under RSA-OAEP."""
+        """Wrap data under a new AES-256 key (RFC 5649), and that key under RSA-OAEP."""
         public = rsa.RSAPublicNumbers(int.from_bytes(exponent), int.from_bytes(modulus)).public_key()
         digest: hashes.HashAlgorithm = hashes.SHA1() if hash_name == "sha1" else hashes.SHA256()  # noqa: S303 - OAEP
         between = os.urandom(32)

@@ -11,9 +11,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.key.io.public_keys import load_public_key
-from hsmctl.key.io.public_operations import HASH_CLASSES, signed_by
-from hsmctl.token.ports import Sign
+from hsmctl.key.io.public_keys import HASH_CLASSES, load_public_key, signed_by
+from hsmctl.token.rules.key_data import Sign
 
 
 def key_on_token(public: bytes, sign: Sign) -> SigningKeyOnToken:

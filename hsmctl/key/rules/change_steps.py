@@ -10,12 +10,24 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from enum import StrEnum
 from typing import Any
 
-from hsmctl.change.rules.plan import Action, Effect, Step
+from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of
+
+
+class KeyAction(StrEnum):
+    """The steps that change keys; the journal stores these words."""
+
+    MAKE_KEY = "make-key"
+    DELETE_KEY = "delete-key"
+    CHANGE_KEY = "change-key"
+    COPY_KEY = "copy-key"
+    WAIT_KEYS = "wait-keys"
+
 
 QUARANTINE = timedelta(days=7)
 """How long a key must be disabled before it is deleted; after a week, remaining users should have noticed."""
@@ -53,7 +65,7 @@ def key_of_inputs(inputs: Mapping[str, str]) -> Key:
 def delete_step(key: Key, at: ChangedToken, uri: str) -> Step:
     """A step that destroys one object; only a backup can restore it."""
     says = f"delete {key.identity.object_class} {uri} on {at.name}"
-    return Step(action=Action.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **at.inputs})
+    return Step(action=KeyAction.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **at.inputs})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +85,7 @@ def change_step(key: Key, at: ChangedToken, wanted: Mapping[str, bool | bytes], 
     uses = " ".join(sorted(key.attributes & {*USES}))
     inputs = {**key_inputs(key), **at.inputs, "place": at.place, "why": why, "uses": uses}
     told = {f"set:{name}": value.hex() if isinstance(value, bytes) else str(value) for name, value in wanted.items()}
-    return Step(action=Action.CHANGE_KEY, says=says, inputs={**inputs, **told})
+    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs={**inputs, **told})
 
 
 def attributes_of_inputs(inputs: Mapping[str, str]) -> dict[str, bool | bytes]:
@@ -140,7 +152,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
         "attributes": json.dumps(spec.attributes),
         **token,
     }
-    return Step(action=Action.MAKE_KEY, says=says, inputs=inputs)
+    return Step(action=KeyAction.MAKE_KEY, says=says, inputs=inputs)
 
 
 def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:

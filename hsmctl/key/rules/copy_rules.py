@@ -7,15 +7,16 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import shell_word
-from hsmctl.change.rules.plan import Action, Effect, Plan, Precondition, Step
-from hsmctl.key.rules.change_steps import key_inputs
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.key.rules.change_steps import KeyAction, key_inputs
 from hsmctl.key.rules.rights import restrictions_of
-from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass
+from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass, Proof, ProofKind
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.pkcs11_uri import exact_uris, uri_of
-from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
@@ -51,7 +52,7 @@ def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, s
     secret = key.identity.object_class in SECRET
     # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
-    return Step(action=Action.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **way, **tokens})
+    return Step(action=KeyAction.COPY_KEY, says=says, effect=effect, inputs={**key_inputs(key), **way, **tokens})
 
 
 def with_serials(step: Step, plan: Plan) -> Step:
@@ -73,7 +74,7 @@ def arrival_step(keys: Sequence[Key], target: CopyEnd) -> tuple[Step, ...]:
     told = " ".join(f"{each.object_class.value}:{each.key_id.hex()}:{each.label.hex()}" for each in names)
     inputs = {"keys": told, "to": target.replica.name, "to_cluster": target.cluster_id}
     says = f"check that every HSM of {target.cluster_id} lists {'the key' if len(keys) == 1 else 'the keys'}"
-    return (Step(action=Action.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs),)
+    return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs),)
 
 
 def identities_of_inputs(inputs: Mapping[str, str]) -> tuple[Identity, ...]:
@@ -92,21 +93,21 @@ def check_direction(
     return (
         Precondition(
             what=f"from {_description(source, here.facts)} to {_description(target, facts)}",
-            holds=(here.facts.serial, source.replica.realm) != (facts.serial, target.replica.realm),
+            holds=(here.facts.serial, source.replica.cluster_id) != (facts.serial, target.replica.cluster_id),
             why="" if here.facts.serial != facts.serial else "both names mean the same token",
-            way_out="name two different tokens",
+            fix="name two different tokens",
         ),
         Precondition(
             what="keys of an HSM are not copied to software tokens or to a lab",
             holds=not (guarded and soft),
             why=f"{target.replica.name} is {'a lab' if target.lab else 'a software token'}" if soft else "",
-            way_out="copy to another HSM; for test keys: hsmctl key generate",
+            fix="copy to another HSM; for test keys: hsmctl key generate",
         ),
         Precondition(
             what=f"the context identifies {target.replica.name}",
             holds=bool(pinned),
             why=_identified_by(target, facts),
-            way_out=f'if it is the right token, set serial = "{facts.serial}" in its [[context.NAME.tokens]]',
+            fix=f'if it is the right token, set serial = "{facts.serial}" in its [[context.NAME.tokens]]',
         ),
     )
 
@@ -139,10 +140,10 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
             continue
         if "extractable" not in key.attributes:
             why = "it is not extractable"
-            found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, way_out=_ANEW))
+            found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, fix=_ANEW))
         elif "wrap_with_trusted" in key.attributes:
             why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
-            found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, way_out=_BY_HAND))
+            found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, fix=_BY_HAND))
     return tuple(found)
 
 
@@ -176,13 +177,13 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
         what = f"{key.identity} can be copied"
         if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
             why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
-            yield Precondition(what=what, holds=False, why=why, way_out="use the token's own tool")
+            yield Precondition(what=what, holds=False, why=why, fix="use the token's own tool")
         elif named[key.identity] > 1:
-            why, way_out = (
+            why, fix = (
                 "another object has the same class, id and label",
                 f"hsmctl key rename {shell_word(uri(key))} NEW",
             )
-            yield Precondition(what=what, holds=False, why=why, way_out=way_out)
+            yield Precondition(what=what, holds=False, why=why, fix=fix)
 
 
 def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
@@ -202,3 +203,24 @@ def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool |
     if to_cloudhsm:
         carried.pop("copyable", None)
     return {**kind, "label": identity.label, "id": identity.key_id, **uses, **carried, **hidden}
+
+
+def only_related(inventory: Inventory, listed: Key) -> Inventory:
+    """The key, and the public keys that can verify its signature."""
+    same = [key for key in inventory.keys if key.identity == listed.identity]
+    return replace(inventory, keys=(*same, *public_keys_of(same, inventory.keys)), total=None)
+
+
+def proof_in(reading: Reading, listed: Key) -> Proof:
+    """The proof of the key on one token."""
+    keys = reading.outcome.value.keys if isinstance(reading.outcome, Ok) else ()
+    found = (key.proof for key in keys if key.identity == listed.identity)
+    return next(found, None) or Proof(ProofKind.NONE, reason="the key was not listed")
+
+
+def same_fingerprint(one: Key, other: Key) -> bool | None:
+    """Whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
+    mine, theirs = one.material, other.material
+    if mine is None or theirs is None or (mine.kind, mine.by) != (theirs.kind, theirs.by):
+        return None
+    return mine.digest == theirs.digest

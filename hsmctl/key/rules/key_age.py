@@ -71,14 +71,14 @@ def parse_periods(words: Iterable[str]) -> tuple[Period, ...]:
 
 
 def journal_origins(
-    records: Iterable[Mapping[str, Any]], realm: str, places: Sequence[str]
+    records: Iterable[Mapping[str, Any]], cluster_id: str, places: Sequence[str]
 ) -> dict[Identity, KeyOrigin]:
     """Creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
     known: dict[Identity, KeyOrigin] = {}
     begun: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
         kind, label = record.get("kind"), record.get("label")
-        if kind == "key-generate" and _is_here(record, realm, places):
+        if kind == "key-generate" and _is_here(record, cluster_id, places):
             spec = record["spec"]
             begun[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
         elif kind == "key-generated" and label in begun:
@@ -125,10 +125,10 @@ def age_check(known: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[
     return RuleCheck(classes=SECRET_CLASSES, see=see)
 
 
-def _is_here(record: Mapping[str, Any], realm: str, places: Sequence[str]) -> bool:
+def _is_here(record: Mapping[str, Any], cluster_id: str, places: Sequence[str]) -> bool:
     """Whether the key was created on this cluster or token. The cluster's id decides, because HSMs are replaced."""
-    if realm and record.get("cluster_id"):
-        return bool(record["cluster_id"] == realm)
+    if cluster_id and record.get("cluster_id"):
+        return bool(record["cluster_id"] == cluster_id)
     return record.get("on") in places
 
 

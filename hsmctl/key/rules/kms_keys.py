@@ -6,8 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from hsmctl.base.errors import Conflict
 from hsmctl.key.rules.change_steps import key_inputs
-from hsmctl.token.rules.key import Key, text
-from hsmctl.token.rules.kms_label import is_kms_label
+from hsmctl.token.rules.key import Key, is_kms_label, text
 
 IMPORT_RECORD = "key-imported-into-kms"
 

@@ -11,9 +11,10 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from fnmatch import fnmatchcase
 
+from hsmctl.base.findings import Severity
 from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
-from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, RuleSeverity, Violation
+from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
 from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, with_reported_attributes
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
@@ -151,7 +152,7 @@ def _violations(keys: Sequence[Key], seen: Sequence[_Seen]) -> tuple[Violation, 
         for rule, key, each in broken
         if (rule.rule_id, _private(key)) not in told
     )
-    order = {severity: place for place, severity in enumerate(RuleSeverity)}
+    order = {severity: place for place, severity in enumerate(Severity)}
     return tuple(sorted(found, key=lambda each: (order[each.rule.severity], each.rule.rule_id, each.key.identity)))
 
 

@@ -7,19 +7,11 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import NamedTuple
 
+from hsmctl.base.findings import Severity
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
-
-
-class RuleSeverity(StrEnum):
-    """How severe a violation is."""
-
-    HIGH = "high"
-    MEDIUM = "medium"
-    LOW = "low"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,7 +19,7 @@ class Rule:
     """One rule."""
 
     rule_id: str
-    severity: RuleSeverity
+    severity: Severity
     says: str
     """The requirement."""
     why: str
@@ -63,7 +55,7 @@ class Doubt(NamedTuple):
     """Why a rule could not be checked, and how to make that possible."""
 
     why: str
-    way_out: str
+    fix: str
 
 
 class Broken(NamedTuple):
@@ -78,7 +70,7 @@ RULES = {
     for rule in (
         Rule(
             rule_id="KY-01",
-            severity=RuleSeverity.HIGH,
+            severity=Severity.HIGH,
             says="private and secret keys are not extractable",
             why="anyone who can wrap with another key can take it out of the HSM",
             fix="hsmctl key set KEY extractable=false; or --allow LABEL, if it must be extractable",
@@ -86,7 +78,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-02",
-            severity=RuleSeverity.MEDIUM,
+            severity=Severity.MEDIUM,
             says="CA keys were created on the HSM and were never extractable",
             why="a copy may exist outside the HSM and could sign as the CA",
             fix="hsmctl key generate EC --for ca --label NEW, in a new key ceremony",
@@ -94,7 +86,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-03",
-            severity=RuleSeverity.HIGH,
+            severity=Severity.HIGH,
             says="extractable keys can be wrapped only by trusted keys",
             why="anyone who knows the wrapping key's value can read the key",
             fix="hsmctl key set KEY wrap_with_trusted=true, which cannot be undone",
@@ -102,7 +94,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-04",
-            severity=RuleSeverity.HIGH,
+            severity=Severity.HIGH,
             says="trusted wrapping keys are not extractable",
             why="a copy of it can unwrap everything that it wrapped",
             fix="wrap its keys again with a trusted, non-extractable key; hsmctl key disable KEY",
@@ -110,7 +102,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-05",
-            severity=RuleSeverity.HIGH,
+            severity=Severity.HIGH,
             says="keys have a type and length that NIST approves",
             why="it may be broken, or fail an audit",
             fix="hsmctl key generate EC --size P-384 --label NEW, or another approved type; hsmctl key disable KEY",
@@ -118,7 +110,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-06",
-            severity=RuleSeverity.MEDIUM,
+            severity=Severity.MEDIUM,
             says="a key has one use",
             why="one use can reveal what the other protects",
             fix="hsmctl key generate AES --for data --label NEW, for a second key; hsmctl key set KEY decrypt=false",
@@ -126,7 +118,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-07",
-            severity=RuleSeverity.MEDIUM,
+            severity=Severity.MEDIUM,
             says="keys are replaced within their cryptoperiod",
             why="the longer a key is used, the more data its loss exposes",
             fix="hsmctl key rotate KEY --label NEW",
@@ -134,7 +126,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-08",
-            severity=RuleSeverity.LOW,
+            severity=Severity.LOW,
             says="every key has a label that is unique in its class",
             why="it is unclear which key a program uses",
             fix="hsmctl key rename KEY NEW",
@@ -142,7 +134,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-09",
-            severity=RuleSeverity.MEDIUM,
+            severity=Severity.MEDIUM,
             says="keys are shared with few users, and CA and trusted keys need approvals",
             why="every user it is shared with can use it, and one person alone can change it",
             fix="cloudhsm-cli key unshare, for users who do not need it",
@@ -150,7 +142,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-10",
-            severity=RuleSeverity.MEDIUM,
+            severity=Severity.MEDIUM,
             says="no temporary transport keys of hsmctl remain",
             why="it can still wrap other keys",
             fix="the next hsmctl key copy or key import on this token deletes it",

@@ -12,12 +12,15 @@ from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_limit import time_limited
-from hsmctl.cli.time_option import TimeOption
+from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.commands.options import admin_access, store_argument
+from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key_list import Backing, KmsKeyEntry, KmsKeyList
 from hsmctl.kms.rules.usage import KeyCaller, KmsKeyUsage
+from hsmctl.kms.store_checks import StoreChecks
 
 
 @verb("list", "hsmctl --lab kms key list", "hsmctl -c prod kms key list orders --compare")
@@ -31,15 +34,15 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
     Exit 1 if key material is missing, orphaned or expires within 14 days, or a key store with keys has failed; 6 if
     something could not be read.
     """
-    kms = session.hsmctl.kms
-    one = kms.checks.find(store, reach.cluster) if store or reach.cluster or compare else None
+    use = session.connection.use
+    one = use(StoreChecks).find(store, reach.cluster) if store or reach.cluster or compare else None
     if one and compare:
-        found = kms.reader.compare(one, admin_access(reach, one.cluster_id))
+        found = use(KmsKeyReader).compare(one, admin_access(reach, one.cluster_id))
     else:
-        found = kms.reader.list((one,) if one else kms.checks.stores.all(), imported=one is None)
+        found = use(KmsKeyReader).list((one,) if one else use(AwsKeyStores).all(), imported=one is None)
     partial = found.unknown or any(entry.backing is Backing.UNKNOWN for entry in found.entries)
     code = ExitCode.NO if any(each.problem for each in found.entries) else ExitCode.PARTIAL if partial else ExitCode.OK
-    return session.show(LIST, found, region=kms.checks.plane.region, warnings=found.unknown, code=code)
+    return session.show(LIST, found, region=session.connection.account.region, warnings=found.unknown, code=code)
 
 
 @verb("usage", "hsmctl -c prod kms key usage alias/orders --since 24h")
@@ -51,12 +54,12 @@ def usage(session: Session, kms_key: str, since: TimeOption.Value) -> int:
 
     Exit 6 if a source, or a part of the time, could not be read.
     """
-    kms, now = session.hsmctl.kms, session.hsmctl.clock.now()
+    use, now = session.connection.use, session.connection.clock.now()
     if since.at(now) > now:
         raise UsageError(f"--since {instant(since.at(now))}", "it is in the future", "--since 24h")
-    found = kms.reader.usage(kms.reader.find(kms_key), since.at(now))
+    found = use(KmsKeyReader).usage(use(KmsKeyReader).find(kms_key), since.at(now))
     code = ExitCode.PARTIAL if found.unknown else ExitCode.OK
-    return session.show(USAGE, found, region=kms.checks.plane.region, warnings=found.unknown, code=code)
+    return session.show(USAGE, found, region=session.connection.account.region, warnings=found.unknown, code=code)
 
 
 def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:

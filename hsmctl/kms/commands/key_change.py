@@ -16,13 +16,17 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
-from hsmctl.cli.time_option import TimeOption
+from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.commands.cluster_change import parse_tags
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.kms.commands.options import run_waived, store_argument, waiver
+from hsmctl.kms.key_import import KmsImport
+from hsmctl.kms.key_reading import KmsKeyReader
+from hsmctl.kms.keys import KmsKeys
 from hsmctl.kms.rules.importable import USAGES
 from hsmctl.kms.rules.key import NewKmsKey, alias_name
+from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.token.rules.key_name import KeyName
 
 _LONGEST_POLICY = 131_072
@@ -54,8 +58,8 @@ def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
 @changes
 def create(session: Session, store: str | None, new: NewKmsKey, options: ChangeOptions) -> int:
     """Create a KMS key in a key store. Its AES-256 key is generated in the cluster and stays there."""
-    kms = session.hsmctl.kms
-    return run_change(session, options, lambda: kms.keys.create(kms.checks.find(store), new))
+    use = session.connection.use
+    return run_change(session, options, lambda: use(KmsKeys).create(use(StoreChecks).find(store), new))
 
 
 @verb(
@@ -89,12 +93,12 @@ def import_key(
         raise UsageError(
             "--into", "--for, --alias, --description, --policy and --tag are for new keys", "leave them out"
         )
-    kms, name, end = session.hsmctl.kms, KeyName.parse(key), _expiry(expires, session.hsmctl.clock.now())
+    use, name, end = session.connection.use, KeyName.parse(key), _expiry(expires, session.connection.clock.now())
 
     def plan() -> Plan:
-        target = None if into is None else kms.reader.find(into)
-        found = kms.imports.source(choice.single_token(name.uri), name, choice.seconds)
-        return kms.imports.into(found, target, end) if target else kms.imports.into_new(found, new, purpose, end)
+        target = None if into is None else use(KmsKeyReader).find(into)
+        found = use(KmsImport).source(choice.single_token(name.uri), name, choice.seconds)
+        return use(KmsImport).into(found, target, end) if target else use(KmsImport).into_new(found, new, purpose, end)
 
     return run_change(session, options, plan)
 
@@ -104,8 +108,8 @@ def import_key(
 @changes
 def enable(session: Session, kms_key: str, options: ChangeOptions) -> int:
     """Enable a KMS key."""
-    kms = session.hsmctl.kms
-    return run_change(session, options, lambda: kms.keys.enable(kms.reader.find(kms_key)))
+    use = session.connection.use
+    return run_change(session, options, lambda: use(KmsKeys).enable(use(KmsKeyReader).find(kms_key)))
 
 
 @verb("disable", "hsmctl -c prod kms key disable alias/invoices")
@@ -113,8 +117,8 @@ def enable(session: Session, kms_key: str, options: ChangeOptions) -> int:
 @changes
 def disable(session: Session, kms_key: str, options: ChangeOptions) -> int:
     """Disable a KMS key. Every call with it fails until it is enabled again."""
-    kms = session.hsmctl.kms
-    return run_change(session, options, lambda: kms.keys.disable(kms.reader.find(kms_key)))
+    use = session.connection.use
+    return run_change(session, options, lambda: use(KmsKeys).disable(use(KmsKeyReader).find(kms_key)))
 
 
 @verb("delete", "hsmctl -c prod kms key delete alias/invoices --confirm 7890ab")
@@ -125,8 +129,8 @@ def disable(session: Session, kms_key: str, options: ChangeOptions) -> int:
 @changes
 def delete(session: Session, kms_key: str, days: int, options: ChangeOptions, **why: str) -> int:
     """Schedule the deletion of a KMS key that is disabled and has not been used for 30 days."""
-    kms = session.hsmctl.kms
-    return run_waived(session, options, why, lambda: kms.keys.delete(kms.reader.find(kms_key), days))
+    use = session.connection.use
+    return run_waived(session, options, why, lambda: use(KmsKeys).delete(use(KmsKeyReader).find(kms_key), days))
 
 
 @verb("undelete", "hsmctl -c prod kms key undelete alias/invoices")
@@ -134,8 +138,8 @@ def delete(session: Session, kms_key: str, days: int, options: ChangeOptions, **
 @changes
 def undelete(session: Session, kms_key: str, options: ChangeOptions) -> int:
     """Cancel the deletion of a KMS key during its waiting period."""
-    kms = session.hsmctl.kms
-    return run_change(session, options, lambda: kms.keys.undelete(kms.reader.find(kms_key)))
+    use = session.connection.use
+    return run_change(session, options, lambda: use(KmsKeys).undelete(use(KmsKeyReader).find(kms_key)))
 
 
 def _expiry(text: str, now: datetime) -> datetime | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.cli.commands.help import show_page
+from hsmctl.cli.manual import show_page
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.kms.commands import key, key_change, store, store_change

@@ -9,11 +9,14 @@ import click
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, run_change
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
-from hsmctl.host.change_preconditions import AdminAccess
+from hsmctl.host.approval import AdminAccess
 
 store_argument = click.argument("store", required=False)
-client_option = click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+client_option = click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 ca_option = click.option(
     "--ca", metavar="FILE", default="", help="Certificate of the customer CA. Default: customer_ca of the context."
 )

@@ -7,18 +7,20 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.commands.options import ca_option, client_option, store_argument
 from hsmctl.kms.rules.store import FAILED, cause, next_command, store_mark
+from hsmctl.kms.store_checks import StoreChecks
 
 _MARKS = {"met": Mark.REPORTED, "not met": Mark.BAD, "unknown": Mark.UNREADABLE}
 _NOT_CHECKED = "not checked: the password of kmsuser, other logins as kmsuser, whether it ever had MFA"
@@ -77,10 +79,10 @@ def list_stores(session: Session) -> int:
 
     Exit 1 if a key store has failed.
     """
-    facade = session.hsmctl
-    rows = tuple(map(_row, facade.ports.key_stores.all()))
+    connection = session.connection
+    rows = tuple(map(_row, connection.use(AwsKeyStores).all()))
     code = ExitCode.NO if any(row.state == FAILED for row in rows) else ExitCode.OK
-    return session.show(LIST, rows, region=facade.aws.plane.region, code=code)
+    return session.show(LIST, rows, region=connection.aws.plane.region, code=code)
 
 
 @verb("show", "hsmctl -c prod kms store show orders")
@@ -93,7 +95,7 @@ def show(session: Session, store: str | None, client: str | None) -> int:
     KMS says "connected" even after the cluster has lost its HSMs. Exit 1 if the key store has failed or a requirement
     is not met, 6 if one is unknown.
     """
-    checks = session.hsmctl.kms.checks
+    checks = session.connection.use(StoreChecks)
     found = checks.find(store)
     rows = tuple(map(_requirement, checks.of_store(found, client)))
     code = ExitCode.NO if found.state == FAILED else _code(rows)
@@ -103,7 +105,7 @@ def show(session: Session, store: str | None, client: str | None) -> int:
 
 
 @verb("preflight", "hsmctl --lab kms store preflight")
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
 @ca_option
 @time_limited("60s")
@@ -112,8 +114,8 @@ def preflight(session: Session, cluster: str | None, client: str | None, ca: str
 
     Exit 1 if a requirement is not met, 6 if one is unknown.
     """
-    found = session.hsmctl.cluster.only(cluster)
-    rows = tuple(map(_requirement, session.hsmctl.kms.checks.preflight(found, client, ca)))
+    found = session.connection.account.only(cluster)
+    rows = tuple(map(_requirement, session.connection.use(StoreChecks).preflight(found, client, ca)))
     shown = StorePreflight(cluster_id=found.cluster_id, requirements=rows)
     return session.show(PREFLIGHT, shown, region=found.region, code=_code(rows))
 
@@ -134,7 +136,7 @@ def _row(store: KeyStore) -> KeyStoreRow:
 
 def _requirement(each: Precondition) -> RequirementRow:
     result = "met" if each.holds else "unknown" if each.unknown else "not met"
-    fix = None if each.holds else each.way_out
+    fix = None if each.holds else each.fix
     return RequirementRow(what=each.what, result=result, grade=each.grade, why=each.why or None, fix=fix)
 
 

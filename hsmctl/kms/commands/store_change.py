@@ -13,6 +13,8 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.kms.commands.options import admin_access, ca_option, client_option, run_waived, store_argument, waiver
 from hsmctl.kms.rules.store import KmsPassword
+from hsmctl.kms.store_checks import StoreChecks
+from hsmctl.kms.stores import KeyStores
 
 _ask_password = click.option(
     "--ask-password", is_flag=True, help="Ask for the current password of kmsuser; no admin logs in."
@@ -35,9 +37,11 @@ def create(
     """
 
     def plan() -> Plan:
-        cluster = session.hsmctl.cluster.only(reach.cluster)
+        cluster = session.connection.account.only(reach.cluster)
         password = KmsPassword.ASK if ask_password else KmsPassword.NEW
-        return session.hsmctl.kms.stores.create(name, cluster, admin_access(reach, cluster.cluster_id), password, ca)
+        return session.connection.use(KeyStores).create(
+            name, cluster, admin_access(reach, cluster.cluster_id), password, ca
+        )
 
     return run_waived(session, options, why, plan)
 
@@ -49,8 +53,8 @@ def create(
 @changes
 def connect(session: Session, store: str | None, client: str | None, options: ChangeOptions, **why: str) -> int:
     """Connect a key store to its cluster, and wait up to 30 minutes for the result."""
-    kms = session.hsmctl.kms
-    return run_waived(session, options, why, lambda: kms.stores.connect(kms.checks.find(store), client))
+    use = session.connection.use
+    return run_waived(session, options, why, lambda: use(KeyStores).connect(use(StoreChecks).find(store), client))
 
 
 @verb("disconnect", "hsmctl -c prod kms store disconnect orders --allow-outage 'change 4711'")
@@ -59,8 +63,8 @@ def connect(session: Session, store: str | None, client: str | None, options: Ch
 @changes
 def disconnect(session: Session, store: str | None, options: ChangeOptions, **why: str) -> int:
     """Disconnect a key store. Its keys do not work until it is connected again."""
-    kms = session.hsmctl.kms
-    return run_waived(session, options, why, lambda: kms.stores.disconnect(kms.checks.find(store)))
+    use = session.connection.use
+    return run_waived(session, options, why, lambda: use(KeyStores).disconnect(use(StoreChecks).find(store)))
 
 
 @verb(
@@ -100,10 +104,10 @@ def repair(
     password = KmsPassword.NEW if new_password else KmsPassword.ASK if ask_password else None
 
     def plan() -> Plan:
-        facade = session.hsmctl
-        found = facade.kms.checks.find(store, reach.cluster)
-        to = facade.cluster.show(session.cluster_id(to_cluster)) if to_cluster else None
-        return facade.kms.stores.repair(found, admin_access(reach, (to or found).cluster_id), password, to)
+        connection = session.connection
+        found = connection.use(StoreChecks).find(store, reach.cluster)
+        to = connection.account.cluster(session.cluster_id(to_cluster)) if to_cluster else None
+        return connection.use(KeyStores).repair(found, admin_access(reach, (to or found).cluster_id), password, to)
 
     return run_waived(session, options, why, plan)
 
@@ -113,8 +117,8 @@ def repair(
 @changes
 def delete(session: Session, store: str, options: ChangeOptions) -> int:
     """Delete a disconnected key store that has no KMS keys. The cluster stays."""
-    kms = session.hsmctl.kms
-    return run_change(session, options, lambda: kms.stores.delete(kms.checks.find(store)))
+    use = session.connection.use
+    return run_change(session, options, lambda: use(KeyStores).delete(use(StoreChecks).find(store)))
 
 
 verbs = (create, connect, disconnect, repair, delete)

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from typing import Any
+from collections.abc import Collection
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.errors import translated
+from hsmctl.connection import Service
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import SecurityGroup
 
 
-class AwsStoreNetwork:
+class AwsStoreNetwork(Service):
     """Implements StoreNetwork; `client` returns a client of EC2."""
-
-    def __init__(self, client: Callable[[], Any]) -> None:
-        self._client = client
 
     def public_subnets(self, cluster: Cluster) -> Collection[str]:
         """The subnets with a route to an internet gateway; a subnet without a table of its own has the main one."""
         with translated("ec2:DescribeRouteTables"):
-            answer = self._client().describe_route_tables(Filters=[{"Name": "vpc-id", "Values": [cluster.vpc_id]}])
+            answer = self.aws.client("ec2").describe_route_tables(
+                Filters=[{"Name": "vpc-id", "Values": [cluster.vpc_id]}]
+            )
         public = {
             "main" if association.get("Main") else association.get("SubnetId"): any(
                 route.get("GatewayId", "").startswith("igw-") for route in table.get("Routes", ())
@@ -34,5 +33,5 @@ class AwsStoreNetwork:
         """The cluster's security group; None if it was deleted."""
         chosen = [{"Name": "group-id", "Values": [cluster.security_group]}]
         with translated("ec2:DescribeSecurityGroups"):
-            found = self._client().describe_security_groups(Filters=chosen)["SecurityGroups"]
+            found = self.aws.client("ec2").describe_security_groups(Filters=chosen)["SecurityGroups"]
         return SecurityGroup.read(Row(found[0], cluster.security_group), {}) if found else None

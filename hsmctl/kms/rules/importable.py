@@ -75,5 +75,5 @@ def can_be_wrapped(key: Key) -> Precondition:
         problem=f"{key.identity} cannot be wrapped",
         holds=not why,
         why=why,
-        way_out="this cannot be changed; create a key for KMS: hsmctl key generate AES --label NAME --extractable",
+        fix="this cannot be changed; create a key for KMS: hsmctl key generate AES --label NAME --extractable",
     )

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
 
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
@@ -120,7 +120,7 @@ def same_history(cluster: Cluster, other: Cluster) -> bool:
 
 
 def _requirement(what: str, wrong: str, fix: str) -> Precondition:
-    return Precondition(what=what, holds=not wrong, why=wrong, way_out=fix)
+    return Precondition(what=what, holds=not wrong, why=wrong, fix=fix)
 
 
 def _unknown(what: str, why: str, fix: str) -> Precondition:

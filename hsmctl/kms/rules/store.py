@@ -6,8 +6,7 @@ import re
 from collections.abc import Sequence
 from enum import StrEnum
 
-from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
@@ -60,7 +59,7 @@ def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:
         problem=f"key store {store.name} is {store.state}",
         holds=store.state in states,
         why=cause(store.error),
-        way_out=fix or next_command(store) or store_command("show", store),
+        fix=fix or next_command(store) or store_command("show", store),
         inputs={"store_id": store.store_id, "states": " ".join(states)},
     )
 

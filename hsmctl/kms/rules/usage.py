@@ -93,6 +93,6 @@ def unused(key: KmsKey, use: Outcome[LastUse], now: datetime) -> Precondition:
         holds=not (unknown or recent),
         unknown=unknown,
         why=why,
-        way_out=f"hsmctl kms key usage {key.name}; then wait, or add --allow-recent-use REASON",
+        fix=f"hsmctl kms key usage {key.name}; then wait, or add --allow-recent-use REASON",
         waiver="--allow-recent-use",
     )

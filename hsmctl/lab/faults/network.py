@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.faults.fault import Fault
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology
 from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import FindingCode
 
 Edit = Callable[[Document, NetworkPlan, tuple[str, ...]], None]
 """Changes a document for the HSMs in these zones."""

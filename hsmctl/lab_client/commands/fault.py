@@ -15,9 +15,11 @@ from hsmctl.base.text_format import age
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Noun, Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.lab_client.ports import LabFault, LabFaultKind
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.values import LabFault, LabFaultKind
 
 _ABOUT = ("hsm", "key", "user", "region", "seconds")
 
@@ -50,7 +52,7 @@ class FaultList:
 @verb("list", "hsmctl lab fault list", "hsmctl lab fault list -o json --query 'faults[].name'")
 def list_faults(session: Session) -> int:
     """List the active faults and all kinds of fault."""
-    control = session.unbound.lab.faults
+    control = session.without_context.use(LabProgram)
     found = FaultList(faults=tuple(map(shown, control.faults())), kinds=control.kinds())
     return session.show_local(LIST, found, ContextKind.LAB)
 
@@ -62,7 +64,7 @@ def list_faults(session: Session) -> int:
     "hsmctl lab fault inject region-down --region us-west-2",
 )
 @click.argument("name", type=Completed("fault"))
-@click.option("--hsm", metavar="ID", help="HSM to inject the fault into.")
+@click.option("--hsm", type=Completed("hsm"), metavar="ID", help="HSM to inject the fault into.")
 @click.option("--key", metavar="LABEL", help="Key to affect.")
 @click.option("--user", metavar="NAME", help="User to affect. Default: the lab's crypto user.")
 @click.option("--seconds", type=Seconds(), help="Delay that the fault causes.")
@@ -78,7 +80,9 @@ def inject_fault(
 ) -> int:
     """Inject a fault; it stays until it is cleared. With region-down, --region is the region that fails."""
     wanted = LabFault(name=name, hsm=hsm, key=key, user=user, region=session.flags.region, seconds=seconds)
-    return session.show_local(INJECT, shown(session.unbound.lab.faults.inject(wanted, heal)), ContextKind.LAB)
+    return session.show_local(
+        INJECT, shown(session.without_context.use(LabProgram).inject(wanted, heal)), ContextKind.LAB
+    )
 
 
 @verb(
@@ -87,12 +91,14 @@ def inject_fault(
     "hsmctl lab fault net tunnels --heal 10m",
 )
 @click.argument("name", type=Completed("fault"))
-@click.option("--hsm", metavar="ID", help="HSM to affect. Default: all, if the fault allows it.")
+@click.option("--hsm", type=Completed("hsm"), metavar="ID", help="HSM to affect. Default: all, if the fault allows it.")
 @click.option("--heal", type=Seconds(), help="Clear the fault automatically after this time.")
 def net_fault(session: Session, name: str, hsm: str | None, heal: float | None) -> int:
     """Inject a network fault: short for `inject net-NAME`. `lab fault list` shows the names."""
     wanted = LabFault(name=f"net-{name.removeprefix('net-')}", hsm=hsm)
-    return session.show_local(INJECT, shown(session.unbound.lab.faults.inject(wanted, heal)), ContextKind.LAB)
+    return session.show_local(
+        INJECT, shown(session.without_context.use(LabProgram).inject(wanted, heal)), ContextKind.LAB
+    )
 
 
 @verb("clear", "hsmctl lab fault clear f1", "hsmctl lab fault clear --all")
@@ -102,7 +108,7 @@ def clear_fault(session: Session, fault_id: str | None, *, everything: bool) -> 
     """Clear a fault and undo its effects."""
     if everything == (fault_id is not None):
         raise UsageError("lab fault clear", "give a fault id or --all, not both", "hsmctl lab fault list")
-    cleared = session.unbound.lab.faults.clear(fault_id)
+    cleared = session.without_context.use(LabProgram).clear(fault_id)
     return session.show_local(CLEAR, tuple(map(shown, cleared)), ContextKind.LAB)
 
 

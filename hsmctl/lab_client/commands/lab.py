@@ -18,7 +18,8 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.commands import fault, scenario
 from hsmctl.lab_client.commands.up import Spread, sizes, spread, up
-from hsmctl.lab_client.ports import CloneUser, LabClientHost, LabClone, LabNode, LabStatus
+from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.values import CloneUser, LabClientHost, LabClone, LabNode, LabStatus
 
 _UNSET = ("AWS_PROFILE", "AWS_SESSION_TOKEN", "AWS_CA_BUNDLE")
 """Variables that would make an AWS client use another endpoint or other credentials."""
@@ -48,7 +49,7 @@ class LabReport:
 @verb("down", "hsmctl lab down")
 def down(session: Session) -> int:
     """Stop the lab and keep its state."""
-    session.unbound.lab.down()
+    session.without_context.use(LabRunner).down()
     session.out.say("the lab is stopped; start it again with: hsmctl lab up")
     return ExitCode.OK
 
@@ -56,14 +57,14 @@ def down(session: Session) -> int:
 @verb("status", "hsmctl lab status", "hsmctl lab status -o json --query running")
 def status(session: Session) -> int:
     """Show the state of the lab; exit code 1 if a part is not running."""
-    found = session.unbound.lab.status()
+    found = session.without_context.use(LabRunner).status()
     return session.show_local(STATUS, _report(found), ContextKind.LAB, ExitCode.OK if found.healthy else ExitCode.NO)
 
 
 @verb("env", 'eval "$(hsmctl lab env)"', "hsmctl lab env -o json")
 def env(session: Session) -> int:
     """Print the environment variables that make any AWS client use the lab."""
-    found = session.unbound.lab.status()
+    found = session.without_context.use(LabRunner).status()
     if not found.running:
         raise Conflict("the lab is not running", f"its folder is {found.folder}", "hsmctl lab up")
     return session.show_local(ENV, found.env, ContextKind.LAB)
@@ -75,7 +76,7 @@ def reset(session: Session, *, yes: bool) -> int:
     """Stop the lab and delete its folder."""
     if not yes:
         raise UsageError("lab reset needs --yes", "it deletes all keys of the lab", "hsmctl lab reset --yes")
-    session.unbound.lab.reset()
+    session.without_context.use(LabRunner).reset()
     session.out.say("the lab is deleted")
     return ExitCode.OK
 
@@ -83,7 +84,7 @@ def reset(session: Session, *, yes: bool) -> int:
 @verb("logs", "hsmctl lab logs")
 def logs(session: Session) -> int:
     """Print the log of the lab's supervisor and HSMs."""
-    return session.show_local(LOGS, tuple(session.unbound.lab.logs()), ContextKind.LAB)
+    return session.show_local(LOGS, tuple(session.without_context.use(LabRunner).logs()), ContextKind.LAB)
 
 
 @verb("clone-for", 'eval "$(hsmctl lab clone-for nginx)"', "hsmctl lab clone-for nginx --out /srv/hsm -o json")
@@ -95,7 +96,9 @@ def clone_for(session: Session, name: str, out: str | None, owner: str) -> int:
 
     A name that already has a copy keeps it.
     """
-    return session.show_local(CLONE, session.unbound.lab.clone_for(name, out, CloneUser(owner=owner)), ContextKind.LAB)
+    return session.show_local(
+        CLONE, session.without_context.use(LabRunner).clone_for(name, out, CloneUser(owner=owner)), ContextKind.LAB
+    )
 
 
 noun = Noun(

@@ -11,11 +11,14 @@ import click
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_file import read_text
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Noun, verb
+from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.commands.fault import FaultRow, fault_lines, shown
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.lab import LabRunner
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,24 +46,26 @@ def list_scenarios(session: Session) -> int:
     from hsmctl.lab_client.scenario import parse
 
     found = []
-    for name, text in session.unbound.lab.faults.scenarios().items():
+    for name, text in session.without_context.use(LabProgram).scenarios().items():
         scenario = parse(text)
         found.append(ScenarioRow(name=name, title=scenario.title, says=scenario.says, steps=len(scenario.steps)))
     return session.show_local(LIST, tuple(found), ContextKind.LAB)
 
 
-@verb("play", "hsmctl lab scenario play half-synced", "hsmctl lab scenario play ./friday.toml")
-@click.argument("scenario", metavar="NAME|FILE")
+@verb(
+    "play", "hsmctl lab scenario play half-synced", "hsmctl lab scenario play ./friday.toml", limit=LONG, repeats=True
+)
+@click.argument("scenario", type=Completed("scenario"), metavar="NAME|FILE")
 def play_scenario(session: Session, scenario: str) -> int:
     """Run a scenario on the running lab; each step is reported on standard error."""
     from hsmctl.lab_client.scenario import parse
 
-    lab = session.unbound.lab
-    script = parse(scenario_text(lab.faults.scenarios().get(scenario), Path(scenario)), scenario)
+    lab = session.without_context.use(LabRunner)
+    script = parse(scenario_text(lab.use(LabProgram).scenarios().get(scenario), Path(scenario)), scenario)
     session.out.say(script.title)
     for line in lab.scenarios().play(script):
         session.out.text_on_stderr(line)
-    left = Played(title=script.title, faults=tuple(map(shown, lab.faults.faults())))
+    left = Played(title=script.title, faults=tuple(map(shown, lab.use(LabProgram).faults())))
     return session.show_local(PLAY, left, ContextKind.LAB)
 
 

@@ -10,9 +10,11 @@ from click.core import ParameterSource
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import LONG, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.lab_client.ports import LAB_NETWORKS, LabOptions, LabStatus
+from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.values import LAB_NETWORKS, LabOptions, LabStatus
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,9 +38,24 @@ class LabUp:
     """Per HSM process."""
 
 
-@verb("up", "hsmctl lab up", "hsmctl lab up --hsms 32 --azs 4 --seed-keys 200", "hsmctl lab up --network tgw")
+@verb(
+    "up",
+    "hsmctl lab up",
+    "hsmctl lab up --hsms 32 --azs 4 --seed-keys 200",
+    "hsmctl lab up --network tgw",
+    limit=LONG,
+    repeats=True,
+)
 @click.option("--hsms", type=click.IntRange(1, 32), default=3, show_default=True, help="Number of HSMs.")
-@click.option("--azs", type=click.IntRange(1, 6), default=3, show_default=True, help="Number of Availability Zones.")
+@click.option(
+    "--zones",
+    "--azs",
+    "azs",
+    type=click.IntRange(1, 6),
+    default=3,
+    show_default=True,
+    help="Number of Availability Zones.",
+)
 @click.option("--type", "hsm_type", default="hsm2m.medium", show_default=True, help="HSM type.")
 @click.option(
     "--delay", type=Seconds(), default="0", show_default=True, help="Time each cluster or HSM state change takes."
@@ -59,14 +76,14 @@ def up(
 
     An existing lab keeps the options it was created with.
     """
-    facade = session.unbound
+    connection = session.without_context
     options = LabOptions(hsms=hsms, zones=azs, hsm_type=hsm_type, delay=delay, seed_keys=seed_keys, network=network)
-    options = _as_made(options, facade.lab.status().options)
-    began = facade.clock.monotonic()
-    for line in facade.lab.up(options, empty=empty):
+    options = _as_made(options, connection.use(LabRunner).status().options)
+    began = connection.clock.monotonic()
+    for line in connection.use(LabRunner).up(options, empty=empty):
         session.out.say(line)
-    took = facade.clock.monotonic() - began
-    status = facade.lab.status()
+    took = connection.clock.monotonic() - began
+    status = connection.use(LabRunner).status()
     made = LabUp(clusters=status.clusters, hsms=len(status.nodes), seconds=round(took, 2), pss=spread(status))
     return session.show_local(UP, made, ContextKind.LAB)
 

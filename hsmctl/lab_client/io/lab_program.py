@@ -12,10 +12,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from importlib.resources import files
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from hsmctl.base.errors import ExitCode, HsmctlError, described
-from hsmctl.lab_client.ports import (
+from hsmctl.connection import Connection
+from hsmctl.lab_client.values import (
     CloneUser,
     LabClientHost,
     LabClone,
@@ -32,11 +33,20 @@ _PROGRAM = (sys.executable, "-P", "-m", "hsmctl.lab")
 class LabProgram:
     """ports.LabControl and ports.LabFaults for the lab in one folder."""
 
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(connection.settings.lab_home)
+
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def start(self, options: LabOptions) -> LabStatus:
-        """Start or repair the lab; returns its status."""
+        """Start or repair the lab; returns its status. Clusters are created afterwards, through AWS's interface.
+
+        Raises:
+            Conflict: a lab with other options exists in this folder.
+        """
         words = [f"--{name.replace('_', '-')}={value}" for name, value in asdict(options).items()]
         return _status(self._run("start", *words))
 
@@ -73,7 +83,11 @@ class LabProgram:
                 yield line.rstrip("\n")
 
     def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
-        """A copy of the lab's keys for another program."""
+        """A copy of the lab's keys for another program, kept up to date by replication; made once for each name.
+
+        Raises:
+            Conflict: the lab is not running, or the folder is not empty.
+        """
         where = [] if folder is None else ["--out", str(Path(folder).absolute())]
         return LabClone(**self._run("clone-for", name, *where, stdin=json.dumps(asdict(user or CloneUser()))))
 
@@ -86,13 +100,22 @@ class LabProgram:
         return tuple(LabFault(**fault) for fault in self._run("fault", "list")["faults"])
 
     def inject(self, fault: LabFault, heal: float | None) -> LabFault:
-        """Inject a fault; returns it with its id."""
+        """Inject a fault, for `heal` seconds if given; returns it with its id.
+
+        Raises:
+            UsageError: the fault is unknown, or its parameters are wrong.
+            Conflict: it cannot be injected in the lab's current state.
+        """
         about = {name: getattr(fault, name) for name in ("hsm", "key", "user", "region", "seconds")} | {"heal": heal}
         words = [f"--{name}={value}" for name, value in about.items() if value is not None]
         return LabFault(**self._run("fault", "inject", fault.name, *words))
 
     def clear(self, fault_id: str | None) -> tuple[LabFault, ...]:
-        """Clear one fault, or all; returns what was cleared."""
+        """Clear the fault with this id, or all; returns what was cleared.
+
+        Raises:
+            Conflict: no fault has this id.
+        """
         which = "--all" if fault_id is None else fault_id
         return tuple(LabFault(**fault) for fault in self._run("fault", "clear", which)["cleared"])
 

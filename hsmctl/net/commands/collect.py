@@ -14,7 +14,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_format import counted
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -22,9 +22,8 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import MissingData
-from hsmctl.net.collect import Collection
+from hsmctl.net.collect import Collection, NetCollector, collect_exposure
 from hsmctl.net.commands import options as ask
-from hsmctl.net.exposure import collect_exposure
 
 _SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=True)
 
@@ -64,9 +63,9 @@ class NetCollected:
     "hsmctl -c prod net collect --out net.json --client i-0a1b2c3d4e5f60718",
     "hsmctl -c prod net collect --out net.json cluster-a2b3c4d5e6f --client 192.168.0.0/16 --exposure",
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @ask.client_option
-@click.option("--hsm", metavar="ID", help="HSM to select in the snapshot. Default: the first.")
+@click.option("--hsm", type=Completed("hsm"), metavar="ID", help="HSM to select in the snapshot. Default: the first.")
 @ask.port_option
 @ask.family_option
 @ask.fresh_option
@@ -103,7 +102,7 @@ def collect(
     ends, _ = ask.endpoints_of(session, here, question)
     if exposure:
         port = ports[0] if ports else PORTS[0]
-        found = collect_exposure(session.hsmctl.net, ends, port=port, hsm_id=hsm, fresh=fresh)
+        found = collect_exposure(session.connection.use(NetCollector), ends, port=port, hsm_id=hsm, fresh=fresh)
     else:
         found = ask.collect_snapshot(session, ends, question)
     write_output(file, _SNAPSHOT, json.dumps(found.document, indent=1).encode() + b"\n")

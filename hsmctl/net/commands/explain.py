@@ -11,6 +11,7 @@ import click
 
 from hsmctl.base.marks import REACHES
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
@@ -55,9 +56,9 @@ class NetExplained:
     "hsmctl net explain --from-snapshot net.json -o json --query 'pairs[].findings[].code'",
     checks=True,
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @ask.client_option
-@click.option("--hsm", metavar="ID", help="Check only this HSM.")
+@click.option("--hsm", type=Completed("hsm"), metavar="ID", help="Check only this HSM.")
 @ask.port_option
 @ask.family_option
 @ask.snapshot_option

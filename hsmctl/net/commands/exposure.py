@@ -11,16 +11,17 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.net.collect import NetCollector, collect_exposure
 from hsmctl.net.commands import options as ask
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
-from hsmctl.net.exposure import collect_exposure
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, find_exposure
 from hsmctl.net.rules.json_row import row_of
@@ -73,8 +74,15 @@ class NetExposure:
     "hsmctl net exposure --from-snapshot net.json -o json --query 'sources[].name'",
     checks=True,
 )
-@click.argument("cluster", required=False)
-@click.option("--client", "words", metavar="ID|IP|CIDR", multiple=True, help="Treat this client as registered too.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--client",
+    "words",
+    type=Completed("client"),
+    metavar="ID|IP|CIDR",
+    multiple=True,
+    help="Treat this client as registered too.",
+)
 @ask.port_option
 @ask.snapshot_option
 @ask.fresh_option
@@ -129,7 +137,7 @@ def _from_file(question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
 def _from_aws(session: Session, question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
     cluster = ask.cluster_of(session, question)
     ends, names = ask.endpoints_of(session, cluster, ask.NetOptions(), also=question.words)
-    found = collect_exposure(session.hsmctl.net, ends, fresh=question.fresh)
+    found = collect_exposure(session.connection.use(NetCollector), ends, fresh=question.fresh)
     inquiry = Inquiry(
         snapshot=found.snapshot,
         clients=ends.clients,

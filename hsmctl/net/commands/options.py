@@ -14,9 +14,11 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.view import View
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.rules.endpoint import Client, named_client
@@ -49,6 +51,7 @@ class PortsType(click.ParamType[tuple[int, ...]]):
 client_option = click.option(
     "--client",
     "words",
+    type=Completed("client"),
     metavar="ID|IP|CIDR",
     multiple=True,
     help="Client: registered name, instance, network interface or address. Default: all registered.",
@@ -150,14 +153,14 @@ def read_json(file: Path) -> object:
 def collect_snapshot(session: Session, ends: Endpoints, question: NetOptions) -> Collection:
     """Read the network between these clients and HSMs from AWS."""
     port = question.ports[0] if question.ports else PORTS[0]
-    return session.hsmctl.net.collect(ends, port=port, hsm_id=question.hsm, fresh=question.fresh)
+    return session.connection.use(NetCollector).collect(ends, port=port, hsm_id=question.hsm, fresh=question.fresh)
 
 
 def endpoints_of(
     session: Session, cluster: Cluster, question: NetOptions, also: Sequence[str] = ()
 ) -> tuple[Endpoints, Mapping[str, str]]:
     """The cluster with the clients that were typed or are registered, and the registered names."""
-    entries = session.hsmctl.context.clients
+    entries = session.connection.context.clients
     words = question.words or [entry.name for entry in entries if entry.source]
     clients = tuple(_client(word, entries) for word in (*words, *also))
     own = dict.fromkeys(family for client in clients for family in client.families or (4,))
@@ -170,7 +173,7 @@ def endpoints_of(
 def cluster_of(session: Session, question: NetOptions) -> Cluster:
     """The cluster, after a check that the account is the right one."""
     session.check_account(question.cluster)
-    return session.hsmctl.cluster.only(question.cluster)
+    return session.connection.account.only(question.cluster)
 
 
 def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:

@@ -9,8 +9,7 @@ from functools import lru_cache
 from hsmctl.base.marks import REACHES, Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
-from hsmctl.net.rules.finding import Hop, HopKind, NetFinding, NetVerdict, PairResult
-from hsmctl.net.rules.finding_code import FindingCode, NetSeverity
+from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetSeverity, NetVerdict, PairResult
 
 _INDENT = 7
 _SHORT_ID = 15

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.alarm import stopped_after
-from hsmctl.base.errors import Conflict, Denied, HsmctlError
+from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.marks import REACHES, Mark
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.table import Column, table, wrapped
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.probe import (
     LOCAL,
     PORTS,
@@ -25,10 +29,192 @@ from hsmctl.host.rules.probe import (
     probe_targets,
 )
 from hsmctl.net.commands import options as ask
-from hsmctl.net.commands.probe_output import PROBE, ProbeRow, answer_words, probe_document, symbol
+from hsmctl.net.commands.explain import LEVELS
+from hsmctl.net.commands.matrix_output import worst
 from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.finding import PairResult
+from hsmctl.net.probe import NetProbes
+from hsmctl.net.rules.acl import port_text, union
+from hsmctl.net.rules.finding import PairResult, summary
 from hsmctl.net.rules.probe_verdict import Agreement, ProbeVerdict, combine
+
+_EXITS = {
+    ProbeVerdict.BLOCKED: ExitCode.NO,
+    ProbeVerdict.DEGRADED: ExitCode.PARTIAL,
+    ProbeVerdict.UNKNOWN: ExitCode.UNKNOWN,
+}
+_MAX_NAMED = 3
+"""Most pairs or failed clients to name in a monitoring line."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProbeRow:
+    """One client at one port of one HSM."""
+
+    client: str
+    hsm: str
+    address: str
+    port: int
+    family: int
+    method: str
+    answer: str | None
+    """Result of the connection, or null if the client host did not answer."""
+    detail: str | None
+    p50: float | None
+    """Median time to open a connection, in seconds."""
+    p95: float | None
+    handshake: float | None
+    """Seconds of the TLS handshake, including the time to the client host."""
+    losses: int
+    fingerprint: str | None
+    """SHA-256 of the server certificate; only cloudhsm-cli on the client can prove which cluster it is."""
+    static: str | None
+    """The verdict of net explain, or null if there is none."""
+    codes: tuple[str, ...]
+    """Codes of the findings that decided it."""
+    agreement: str
+    verdict: str
+    says: str
+    error: str | None
+    hint: str | None
+    denied: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NetProbed:
+    """Every client with every HSM and port that was tried."""
+
+    verdict: str
+    says: str
+    exit: int
+    pairs: tuple[ProbeRow, ...]
+
+
+def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
+    """The rows with their verdict."""
+    verdicts = [row.verdict for row in rows]
+    compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
+    agreeing = sum(row.agreement == Agreement.AGREES for row in compared)
+    told = f"; static analysis and probe agree on {agreeing} of {len(compared)}" if compared else ""
+    return NetProbed(verdict=worst(verdicts), says=summary(verdicts) + told, exit=_exit(rows), pairs=rows)
+
+
+def _exit(rows: Sequence[ProbeRow]) -> ExitCode:
+    """Exit code as in net explain, but DENIED if every row, or every unknown row, failed for lack of permission."""
+    code = _EXITS.get(ProbeVerdict(worst([row.verdict for row in rows])), ExitCode.OK)
+    doubtful = rows if code is not ExitCode.UNKNOWN else [row for row in rows if row.verdict == ProbeVerdict.UNKNOWN]
+    return ExitCode.DENIED if all(row.denied for row in doubtful) else code
+
+
+def _lines(document: NetProbed, page: Page) -> Iterator[str]:
+    rows = sorted(document.pairs, key=lambda row: list(LEVELS).index(ProbeVerdict(row.verdict)))
+    yield f"{REACHES[document.verdict].glyph if document.exit else Mark.PROVED.glyph} {document.says}"
+    yield ""
+    yield from _table(rows, page)
+    told = [row for row in rows if _needs_sentence(row)]
+    errors = dict.fromkeys((row.error, row.hint) for row in rows if row.error)
+    if told or errors:
+        yield ""
+    for line in _sentences(told):
+        yield from wrapped("", line.split(" "), page.width, indent=2)
+    if any(row.codes for row in told):
+        yield "hsmctl net explain shows these paths and how to fix them"
+    for error, hint in errors:
+        yield f"{Mark.UNREADABLE.glyph} {error}"
+        yield from (f"  {line}" for line in (hint or "").splitlines())
+
+
+def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
+    """One line per result, with all HSMs and ports that have it."""
+    said: dict[tuple[str, str, str], dict[str, list[int]]] = {}
+    for row in rows:
+        said.setdefault((row.client, row.says, row.agreement), {}).setdefault(row.hsm, []).append(row.port)
+    for (client, sentence, agreement), hsms in said.items():
+        against = f"{Mark.ATTENTION.glyph} contradiction, " if agreement == Agreement.CONTRADICTS else ""
+        ways = [f"{hsm} tcp/{port_text(union((port, port) for port in ports))}" for hsm, ports in hsms.items()]
+        yield f"{against}{client} to {', '.join(ways)}: {sentence}"
+
+
+def _needs_sentence(row: ProbeRow) -> bool:
+    """Whether the row needs a sentence below the table."""
+    return row.error is None and (row.verdict != ProbeVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS)
+
+
+def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
+    columns: tuple[Column[ProbeRow], ...] = (
+        Column(title="", cell=lambda row: symbol(row).glyph),
+        Column(title="CLIENT", cell=lambda row: row.client),
+        Column(title="HSM", cell=lambda row: row.hsm, shrinks=True),
+        Column(title="PORT", cell=lambda row: str(row.port)),
+        Column(title="ADDRESS", cell=lambda row: row.address, wide=True),
+        Column(title="PROBE", cell=answer_words),
+        Column(title="P50", cell=lambda row: _time(row.p50), right=True),
+        Column(title="P95", cell=lambda row: _time(row.p95), right=True),
+        Column(title="TLS", cell=lambda row: _time(row.handshake), right=True, wide=True),
+        Column(title="LOST", cell=lambda row: str(row.losses), right=True, wide=True),
+        Column(title="STATIC", cell=_static_cell),
+        Column(title="VERDICT", cell=lambda row: row.verdict, wide=True),
+        Column(title="CERTIFICATE", cell=lambda row: row.fingerprint or "", wide=True),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def symbol(row: ProbeRow) -> Mark:
+    """Symbol of a pair; a successful probe is proof."""
+    return Mark.PROVED if row.verdict == ProbeVerdict.REACHABLE else REACHES[row.verdict]
+
+
+def answer_words(row: ProbeRow) -> str:
+    """Result of the connection, in words."""
+    return (row.answer or "not probed").replace("_", " ").replace("tls", "TLS")
+
+
+def _static_cell(row: ProbeRow) -> str:
+    """The static verdict, marked where the probe contradicts it."""
+    sign = f" {Mark.ATTENTION.glyph}" if row.agreement == Agreement.CONTRADICTS else ""
+    return f"{row.static or '–'}{sign}"
+
+
+def _time(seconds: float | None) -> str:
+    return "" if seconds is None else f"{seconds * 1000:.1f} ms"
+
+
+def _check(document: NetProbed) -> Check:
+    wrong = [row for row in document.pairs if row.verdict != ProbeVerdict.REACHABLE]
+    told = list(dict.fromkeys(row.error or _problem(row) for row in wrong))
+    named, more = told[:_MAX_NAMED], [f"{len(told) - _MAX_NAMED} more"] if len(told) > _MAX_NAMED else []
+    contradicting = sum(row.agreement == Agreement.CONTRADICTS for row in document.pairs)
+    return Check(
+        level=LEVELS[document.verdict],
+        says=": ".join([document.says, ", ".join([*named, *more])]).rstrip(": "),
+        figures={"pairs": len(document.pairs), "wrong": len(wrong), "contradictions": contradicting},
+        cases=[_case(row) for row in document.pairs],
+    )
+
+
+def _problem(row: ProbeRow) -> str:
+    return " ".join([f"{row.client} to {row.hsm} tcp/{row.port} {answer_words(row)}", *row.codes])
+
+
+def _case(row: ProbeRow) -> Case:
+    level: Level = LEVELS[row.verdict]
+    labels = {"client": row.client, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
+    measured = {"open_p50": row.p50, "open_p95": row.p95, "handshake": row.handshake}
+    seconds = {name: value for name, value in measured.items() if value is not None}
+    says = row.error or f"{answer_words(row)}: {row.says}"
+    return Case(labels=labels, level=level, says="" if level is Level.OK else says, seconds=seconds)
+
+
+PROBE: View[NetProbed] = View(
+    schema="net.probe@1",
+    document=NetProbed,
+    lines=_lines,
+    names=lambda document: [
+        f"{row.client} {row.hsm} {row.port}" for row in document.pairs if row.verdict != ProbeVerdict.REACHABLE
+    ],
+    items=lambda document: document.pairs,
+    check=_check,
+)
+
 
 _PairKey = tuple[str, str, int, int]
 """Client, HSM, port and address family."""
@@ -41,8 +227,15 @@ _PairKey = tuple[str, str, int, int]
     "hsmctl -c prod net probe --client app1 --from-snapshot net.json -o nagios",
     checks=True,
 )
-@click.argument("cluster", required=False)
-@click.option("--client", "words", metavar="NAME", multiple=True, help="Registered client to probe from. Default: all.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--client",
+    "words",
+    type=Completed("client"),
+    metavar="NAME",
+    multiple=True,
+    help="Registered client to probe from. Default: all.",
+)
 @click.option("--local", is_flag=True, help="Probe from this machine.")
 @ask.port_option
 @click.option(
@@ -52,7 +245,7 @@ _PairKey = tuple[str, str, int, int]
     show_default=True,
     help="channel: through the client's sshd. command: with a shell there, TCP only.",
 )
-@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit.")
+@timeout_option("30s")
 @ask.snapshot_option
 @ask.fresh_option
 def probe(
@@ -80,7 +273,7 @@ def probe(
     targets = probe_targets(estate, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
-    left = max(min(deadline, 1.0), deadline - session.lived())
+    left = max(min(deadline, 1.0), deadline - session.age())
     rows = _probe_all(session, clients, targets, static, (ProbeMethod(method), left))
     document = probe_document(rows)
     return session.show(PROBE, document, region=estate.region or None, warnings=warnings, code=document.exit)
@@ -92,7 +285,7 @@ def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[st
     Raises:
         Conflict: the context has no such client, or none at all.
     """
-    known = [entry.name for entry in session.hsmctl.context.clients if entry.host]
+    known = [entry.name for entry in session.connection.context.clients if entry.host]
     chosen = tuple(dict.fromkeys(words)) or (() if local else tuple(known))
     for name in chosen:
         if name not in known:
@@ -122,11 +315,11 @@ def _from_aws(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
     estate = ask.cluster_of(session, question)
-    sources = [entry.name for entry in session.hsmctl.context.clients if entry.source and entry.name in clients]
+    sources = [entry.name for entry in session.connection.context.clients if entry.source and entry.name in clients]
     if not sources:
         return estate, {}, ()
     try:
-        with stopped_after(seconds - session.lived()):
+        with stopped_after(seconds - session.age()):
             ends, _ = ask.endpoints_of(session, estate, replace(question, words=tuple(sources), family="both"))
             inquiry = load(ask.collect_snapshot(session, ends, question).document)
     except HsmctlError as error:
@@ -137,7 +330,7 @@ def _from_aws(
 
 def _by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:
     """Static verdicts by the names of the registered clients."""
-    names = {entry.source: entry.name for entry in session.hsmctl.context.clients if entry.source}
+    names = {entry.source: entry.name for entry in session.connection.context.clients if entry.source}
     return {(names[pair.client], pair.hsm, pair.port, pair.family): pair for pair in pairs if pair.client in names}
 
 
@@ -150,10 +343,10 @@ def _probe_all(
 ) -> tuple[ProbeRow, ...]:
     """Probe every target from every client; on a terminal, each result is shown when it arrives."""
     method, seconds = how
-    facade = session.hsmctl
-    until = facade.clock.monotonic() + seconds
+    connection = session.connection
+    until = connection.clock.monotonic() + seconds
     rows: dict[ProbePair, ProbeRow] = {}
-    for pair, outcome in facade.probe.probe(clients, targets, deadline=until, method=method):
+    for pair, outcome in connection.use(NetProbes).probe(clients, targets, deadline=until, method=method):
         target = pair.target
         known = static.get((pair.client, target.hsm_id, target.port, _family(target)))
         rows[pair] = _row(pair, outcome, known, method)

@@ -12,11 +12,25 @@ from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
-from hsmctl.base.ports import Clock
+from hsmctl.base.clock import Clock
 from hsmctl.base.private_files import write_private
+from hsmctl.connection import Connection
 from hsmctl.net.rules.aws_query import MAX_AGE, NetworkAnswer
+
+
+class NetworkCache(Protocol):
+    """Answers of earlier runs, for as long as they are young; it holds nothing secret."""
+
+    def answer(self, key: str) -> NetworkAnswer | None:
+        """What was kept under the key, whatever its age."""
+        ...
+
+    def keep(self, answers: Mapping[str, NetworkAnswer]) -> None:
+        """Hold these for the next run and forget the outdated."""
+        ...
+
 
 _FORMAT = 1
 
@@ -72,3 +86,11 @@ def _read(entry: Mapping[str, Any]) -> NetworkAnswer:
     if fetched_at.tzinfo is None or not all(isinstance(row, dict) for row in rows):
         raise ValueError("not an answer")
     return NetworkAnswer(rows=tuple(rows), fetched_at=fetched_at)
+
+
+def network_cache(connection: Connection) -> NetworkCache:
+    """Network configurations read lately; none for the lab, whose network changes on command."""
+    if connection.in_lab:
+        return NoNetworkCache()
+    name = f"network-{connection.context.account_id or 'default'}.json"
+    return FileNetworkCache(connection.settings.state_folder / name, connection.clock)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
-from hsmctl.base.ports import Clock
+from hsmctl.connection import Connection, Service
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkQuery
 
@@ -23,14 +23,11 @@ if TYPE_CHECKING:
 _TOKENS = ("NextToken", "nextToken")
 
 
-class AwsNetwork:
+class AwsNetwork(Service):
     """ports.NetworkReader over EC2 and Direct Connect; several threads may read at once."""
 
-    def __init__(self, client: Callable[[str, str], BaseClient], clock: Clock) -> None:
-        """Store how to make a client for a service and region; each client is made once."""
-        self._new_client = client
-        self._clock = clock
-        self._clients: dict[tuple[str, str], BaseClient] = {}
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection)
         self._lock = threading.Lock()
         self._calls = 0
 
@@ -40,22 +37,16 @@ class AwsNetwork:
         return self._calls
 
     def read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
-        """Return all pages of the answer, or why there is none; unknown ids are left out."""
+        """The whole answer, all its pages, or the reason why there is none; ids that are unknown are left out."""
         source = OPERATIONS[query.kind]
         try:
-            client = self._client(source.service, query.region)
+            client = self.aws.client(source.service, query.region)
             requests = source.ask[query.select_by](query.values)
             rows = tuple(row for request in requests for row in self._rows(client, source, request))
         except HsmctlError as error:
             why = str(error).partition(" Encoded authorization failure message")[0]
             return NetworkFailure(action=source.action, why=why, denied=isinstance(error, Denied))
-        return NetworkAnswer(rows=rows, fetched_at=self._clock.now())
-
-    def _client(self, service: str, region: str) -> BaseClient:
-        with self._lock:  # one session must not make clients in several threads at once
-            if (service, region) not in self._clients:
-                self._clients[service, region] = self._new_client(service, region)
-            return self._clients[service, region]
+        return NetworkAnswer(rows=rows, fetched_at=self.clock.now())
 
     def _rows(self, client: BaseClient, source: AwsOperation, request: Request) -> Iterator[JsonObject]:
         """Rows of all pages.

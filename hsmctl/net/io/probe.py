@@ -11,14 +11,16 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self
 
 from cryptography import x509
 
 from hsmctl.base.bytestream import ByteStream
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.pem import read_certificates
-from hsmctl.base.ports import Clock
-from hsmctl.host.ports import ClientHost
+from hsmctl.connection import Connection
+from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget, closed
 from hsmctl.net.io.outer_tls import HandshakeResult, do_handshake
 
@@ -43,6 +45,11 @@ _PATIENCE = Patience()
 class TlsProber:
     """ports.Prober."""
 
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(connection.clock, connection.context.customer_ca)
+
     def __init__(self, clock: Clock, customer_ca: Path | None, patience: Patience = _PATIENCE) -> None:
         """Read the customer CA's certificates (PEM).
 
@@ -54,7 +61,11 @@ class TlsProber:
         self._anchors = _certificates(customer_ca) if customer_ca else []
 
     def probe(self, host: ClientHost, target: ProbeTarget, deadline: float) -> ProbeResult:
-        """Probe one port, including TLS."""
+        """Probe one port, including TLS.
+
+        Raises:
+            Unreachable: the client host does not answer, or there is too little time left.
+        """
         losses = 0
         while isinstance(way := self._open(host, target, deadline), ConnectionFailure):
             losses += 1
@@ -82,7 +93,11 @@ class TlsProber:
     def probe_by_command(
         self, host: ClientHost, targets: Sequence[ProbeTarget], deadline: float
     ) -> tuple[ProbeResult, ...]:
-        """Probe each port with bash on the client host, TCP only."""
+        """Probe ports with a shell command on the host, TCP only. For hosts whose sshd does not forward connections.
+
+        Raises:
+            Unreachable: the client host does not answer, lacks the shell, or there is too little time left.
+        """
         data = [f"{self._limits.open:g}", *(f"{target.address} {target.port}" for target in targets)]
         finished = host.run(_COMMAND, (_SCRIPT + "\n".join(data) + "\n").encode(), deadline)
         greeting, *lines = finished.stdout.decode(errors="replace").splitlines() or [""]

@@ -13,8 +13,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete
 
 PortRange = tuple[int, int]

@@ -29,16 +29,17 @@ from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
 from hsmctl.net.rules.endpoint import Client, Endpoint
 from hsmctl.net.rules.finding import (
     Direction,
+    FindingCode,
     HopKind,
     NetFinding,
     NetPath,
+    NetSeverity,
     PairResult,
     make_finding,
     merge_parts,
     too_fragmented,
     verdict_of,
 )
-from hsmctl.net.rules.finding_code import FindingCode, NetSeverity
 from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop

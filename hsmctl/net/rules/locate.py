@@ -9,8 +9,7 @@ from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.text_format import shell_word
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
-from hsmctl.net.rules.finding import Direction, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.finding_code import FindingCode, NetSeverity
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.snapshot import Snapshot
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hsmctl.net.rules.finding import Direction, NetFinding, make_finding
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
 
 ACTIONS: Mapping[str, str] = {
     "Hsms": "cloudhsm:DescribeClusters",

@@ -9,8 +9,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, aws_command, make_finding
-from hsmctl.net.rules.finding_code import FindingCode, NetSeverity
+from hsmctl.net.rules.finding import (
+    Direction,
+    FindingCode,
+    HopKind,
+    NetFinding,
+    NetSeverity,
+    NetVerdict,
+    aws_command,
+    make_finding,
+)
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.on_premises_link import SiteLink, over_association, over_interface, over_vpn
 from hsmctl.net.rules.route import RouteTable

@@ -15,8 +15,16 @@ from hsmctl.net.rules.direct_connect import (
     check_routes,
 )
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, aws_command, make_finding, verdict_of
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import (
+    Direction,
+    FindingCode,
+    HopKind,
+    NetFinding,
+    NetVerdict,
+    aws_command,
+    make_finding,
+    verdict_of,
+)
 from hsmctl.net.rules.missing_data import not_read, of_other_account
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.vpn import check_vpn

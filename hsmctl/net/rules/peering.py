@@ -10,8 +10,7 @@ from dataclasses import dataclass
 
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import GroupReferences
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hsmctl.net.rules.cidr import Address
-from hsmctl.net.rules.finding import Direction, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read
 from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute, VpcAttachment
 

@@ -11,18 +11,21 @@ from collections.abc import Callable, Iterator
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, verdict_of
 from hsmctl.net.rules.missing_data import not_read, of_other_account
-from hsmctl.net.rules.missing_route import UNKNOWN_TARGET, missing_route, missing_route_prefix, missing_route_target
 from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
 from hsmctl.net.rules.route import Route, TargetKind, choose_route, unread_lists
 from hsmctl.net.rules.route_findings import (
+    UNKNOWN_TARGET,
     ambiguous_prefix_lists,
     check_route_state,
     core_network,
     encryption_enforced,
     local_route_captures,
     middlebox,
+    missing_route,
+    missing_route_prefix,
+    missing_route_target,
     routing_loop,
     shadowed,
     source_dest_check,

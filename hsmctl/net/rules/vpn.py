@@ -10,8 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.finding_code import FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete
 from hsmctl.net.rules.missing_data import not_read
 

@@ -2,17 +2,247 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
 
 import click
 
 from hsmctl.base.csv_text import csv_text
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.findings import Severity
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
 from hsmctl.cli.output import Format
+from hsmctl.cli.parameters import Completed, TimeLimit
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
-from hsmctl.posture.commands.check_output import VIEW, PostureShown, document
-from hsmctl.posture.posture import PostureOptions
-from hsmctl.posture.rules.judge import EVERY_RULE
+from hsmctl.cli.table import wrapped
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
+from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult
+from hsmctl.posture.rules.observation import Observation, PostureOutcome
+
+MARKS: Mapping[str, Mark] = {
+    Severity.CRITICAL: Mark.BAD,
+    Severity.HIGH: Mark.BAD,
+    Severity.MEDIUM: Mark.ATTENTION,
+    Severity.LOW: Mark.ATTRIBUTES,
+}
+"""The mark of a broken rule."""
+_LEVELS: Mapping[str, Level] = {
+    Severity.CRITICAL: Level.CRITICAL,
+    Severity.HIGH: Level.CRITICAL,
+    Severity.MEDIUM: Level.WARNING,
+    Severity.LOW: Level.OK,
+}
+_NAMED = 10
+"""Maximum number of observations listed for one rule; `-o wide` lists all."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PostureObservationRow:
+    """One observation about a rule."""
+
+    outcome: str
+    """broken, unknown, waived, kept or not-applicable."""
+    says: str
+    about: str | None
+    """The HSM, user, role, backup or trail it is about; null for the cluster or account itself."""
+    grade: str | None
+    """How it is known; null if it is unknown."""
+    at: datetime | None
+    """Time of the data, if it is not current."""
+    fix: str | None
+    """The next command."""
+    waiver: str | None
+    """Why it is accepted, and until when."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PostureRuleRow:
+    """The result of one rule for a cluster or the account."""
+
+    rule: str
+    group: str
+    severity: str
+    """critical, high, medium or low."""
+    says: str
+    """The requirement."""
+    scope: str
+    """The cluster's or the account's id."""
+    outcome: str
+    """The outcome that needs attention first."""
+    why: str
+    """The consequence if it is broken."""
+    basis: str
+    """The source of the requirement."""
+    observations: tuple[PostureObservationRow, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PostureShown:
+    """The results of all rules, worst first."""
+
+    says: str
+    exit: int
+    account: str
+    region: str
+    at: datetime
+    clusters: Mapping[str, str]
+    """Names by id."""
+    counts: Mapping[str, int]
+    """Rules by outcome."""
+    rules: tuple[PostureRuleRow, ...]
+
+
+def document(report: PostureReport) -> PostureShown:
+    """Convert the results for output."""
+    rows = tuple(map(_row, report.results))
+    counts = {str(outcome): sum(row.outcome == outcome for row in rows) for outcome in PostureOutcome}
+    return PostureShown(
+        says=_summary(rows, counts),
+        exit=_exit(rows, counts),
+        account=report.account,
+        region=report.region,
+        at=report.at,
+        clusters={cluster.cluster_id: cluster.name for cluster in report.clusters},
+        counts=counts,
+        rules=rows,
+    )
+
+
+def _exit(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode:
+    """NO if a broken rule is medium or worse, PARTIAL if something is unknown."""
+    if any(row.outcome == PostureOutcome.BROKEN and row.severity != Severity.LOW for row in rows):
+        return ExitCode.NO
+    return ExitCode.PARTIAL if counts[PostureOutcome.UNKNOWN] else ExitCode.OK
+
+
+def _summary(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> str:
+    """`3 rules broken (1 critical, 2 high), 1 unknown, 30 kept`."""
+    broken = [row.severity for row in rows if row.outcome == PostureOutcome.BROKEN]
+    severities = ", ".join(f"{broken.count(each)} {each}" for each in Severity if each in broken)
+    told = [f"{counted(len(broken), 'rule')} broken ({severities})" if broken else "no rule broken"]
+    told += [f"{counts[each]} {each}" for each in ("unknown", "waived", "kept") if counts[each]]
+    return ", ".join(told)
+
+
+def _row(result: PostureResult) -> PostureRuleRow:
+    rule = result.rule
+    return PostureRuleRow(
+        rule=rule.rule_id,
+        group=rule.group.heading,
+        severity=result.severity,
+        says=rule.says,
+        scope=result.scope,
+        outcome=result.outcome,
+        why=rule.why,
+        basis=rule.basis,
+        observations=tuple(map(_observation, result.observations)),
+    )
+
+
+def _observation(seen: Observation) -> PostureObservationRow:
+    return PostureObservationRow(
+        outcome=seen.outcome,
+        says=seen.says,
+        about=seen.about or None,
+        grade=seen.grade,
+        at=seen.at,
+        fix=seen.fix or None,
+        waiver=seen.waiver or None,
+    )
+
+
+def _lines(shown: PostureShown, page: Page) -> Iterator[str]:
+    worst = shown.rules[0] if shown.rules else None
+    yield from wrapped(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
+    yield f"  account {shown.account}, {shown.region}: {_names(shown) or 'no cluster'}"
+    told = [row for row in shown.rules if row.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)]
+    for row in told:
+        yield ""
+        yield from _rule_lines(row, shown, page)
+    yield ""
+    for outcome in (PostureOutcome.WAIVED, PostureOutcome.KEPT, PostureOutcome.NOT_APPLICABLE):
+        rows = [row for row in shown.rules if row.outcome == outcome]
+        if page.wide:
+            yield from (f"{_mark(row).glyph} {row.rule} {outcome}: {_evidence(row)}" for row in rows)
+        elif rows:
+            names = dict.fromkeys(row.rule for row in rows)
+            yield from wrapped(_mark(rows[0]).glyph, f"{outcome}: {', '.join(names)}".split(), page.width, 2)
+
+
+def _names(shown: PostureShown) -> str:
+    return ", ".join(f"{name} ({cluster_id})" if name else cluster_id for cluster_id, name in shown.clusters.items())
+
+
+def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterator[str]:
+    """A rule that needs attention: what was seen, why it matters, and the next commands."""
+    where = f" [{row.scope}]" if len(shown.clusters) > 1 and row.scope in shown.clusters else ""
+    word = row.severity if row.outcome == PostureOutcome.BROKEN else row.outcome
+    yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
+    seen = [each for each in row.observations if each.outcome == row.outcome]
+    listed = seen if page.wide else seen[:_NAMED]
+    for each in listed:
+        yield from wrapped("  –", each.says.split(), page.width, 4)
+    if len(seen) > len(listed):
+        yield f"  – and {len(seen) - len(listed)} more (-o wide)"
+    if row.outcome == PostureOutcome.BROKEN:
+        yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
+    for place, step in enumerate(dict.fromkeys(each.fix for each in listed if each.fix)):
+        yield f"{'        ' if place else '  next  '}{step}"
+
+
+def _evidence(row: PostureRuleRow) -> str:
+    return "; ".join(f"{each.says} ({each.waiver})" if each.waiver else each.says for each in row.observations)
+
+
+def _mark(row: PostureRuleRow) -> Mark:
+    match row.outcome:
+        case PostureOutcome.BROKEN:
+            return MARKS[row.severity]
+        case PostureOutcome.UNKNOWN:
+            return Mark.UNREADABLE
+        case PostureOutcome.KEPT:
+            return Mark.REPORTED
+        case _:
+            return Mark.UNPROVEN
+
+
+def level(row: PostureRuleRow) -> Level:
+    """The level of a rule's result for monitoring."""
+    if row.outcome == PostureOutcome.BROKEN:
+        return _LEVELS[row.severity]
+    return Level.UNKNOWN if row.outcome == PostureOutcome.UNKNOWN else Level.OK
+
+
+def _check(shown: PostureShown) -> Check:
+    """The verdict for monitoring; a broken rule counts more than an unknown one."""
+    cases = [
+        Case(
+            labels={"rule": row.rule, "scope": row.scope, "severity": row.severity},
+            level=level(row),
+            says="\n".join(each.says for each in row.observations if each.outcome == row.outcome),
+        )
+        for row in shown.rules
+    ]
+    levels = {case.level for case in cases}
+    worst = next((each for each in (Level.CRITICAL, Level.WARNING, Level.UNKNOWN) if each in levels), Level.OK)
+    named = ", ".join(dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN))
+    says = f"{shown.says}: {named}" if named else shown.says
+    return Check(level=worst, says=says, figures=dict(shown.counts), cases=cases)
+
+
+VIEW: View[PostureShown] = View(
+    schema="posture.check@1",
+    document=PostureShown,
+    lines=_lines,
+    names=lambda shown: dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN),
+    items=lambda shown: shown.rules,
+    check=_check,
+)
 
 
 @verb(
@@ -23,7 +253,7 @@ from hsmctl.posture.rules.judge import EVERY_RULE
     checks=True,
     formats=(Format.CSV, Format.OCSF),
 )
-@click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
+@click.argument("clusters", type=Completed("cluster"), nargs=-1, metavar="[CLUSTER]...")
 @click.option(
     "--rule",
     "rules",
@@ -35,6 +265,7 @@ from hsmctl.posture.rules.judge import EVERY_RULE
 @click.option(
     "--timeout",
     "deadline",
+    cls=TimeLimit,
     type=Seconds(),
     default="60s",
     show_default=True,
@@ -48,7 +279,7 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
 
     Exit code 1: a rule of severity medium or higher is broken. 6: something is unknown.
     """
-    report = session.hsmctl.posture.check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
+    report = session.connection.use(PostureChecks).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)
     view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: _ocsf})
     return session.show(view, shown, region=shown.region, code=shown.exit)

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from hsmctl import __version__
-from hsmctl.posture.commands.check_output import PostureRuleRow, PostureShown
-from hsmctl.posture.rules.observation import PostureOutcome, PostureSeverity
+from hsmctl.base.findings import Severity
+from hsmctl.posture.commands.check import PostureRuleRow, PostureShown
+from hsmctl.posture.rules.observation import PostureOutcome
 
 _SCHEMA = "1.5.0"
 _CLASS, _CREATED = 2003, 1
@@ -16,10 +17,10 @@ _AWS_ACCOUNT = 10
 """The type of an account object."""
 _INFORMATIONAL = 1
 _SEVERITIES = {
-    PostureSeverity.LOW: 2,
-    PostureSeverity.MEDIUM: 3,
-    PostureSeverity.HIGH: 4,
-    PostureSeverity.CRITICAL: 5,
+    Severity.LOW: 2,
+    Severity.MEDIUM: 3,
+    Severity.HIGH: 4,
+    Severity.CRITICAL: 5,
 }
 _COMPLIANCE = {PostureOutcome.KEPT: 1, PostureOutcome.WAIVED: 2, PostureOutcome.BROKEN: 3, PostureOutcome.UNKNOWN: 0}
 """Pass, Warning, Fail, Unknown."""
@@ -36,7 +37,7 @@ def _event(row: PostureRuleRow, shown: PostureShown) -> Mapping[str, Any]:
     outcome = PostureOutcome(row.outcome)
     says = "; ".join(each.says for each in row.observations if each.outcome == row.outcome)
     fixes = list(dict.fromkeys(each.fix for each in row.observations if each.fix))
-    severity = _SEVERITIES[PostureSeverity(row.severity)] if outcome is PostureOutcome.BROKEN else _INFORMATIONAL
+    severity = _SEVERITIES[Severity(row.severity)] if outcome is PostureOutcome.BROKEN else _INFORMATIONAL
     time = int(shown.at.timestamp() * 1000)
     event = {
         "category_uid": _CLASS // 1000,

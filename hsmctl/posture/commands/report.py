@@ -12,15 +12,16 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, FileKind, check_outputs, write_output
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_file import read_bytes
 from hsmctl.cli.output import USUAL
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Shared, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Level, Page, View
-from hsmctl.posture.commands.check_output import document
-from hsmctl.posture.commands.snapshot import timeout_option
-from hsmctl.posture.posture import PostureOptions
+from hsmctl.posture.commands.check import document
+from hsmctl.posture.commands.snapshot import posture_timeout
+from hsmctl.posture.posture import PostureChecks, PostureOptions
 
 _FORMATS = (".html", ".pdf")
 _MOST_BYTES = 256 * 1024 * 1024
@@ -72,7 +73,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
     "hsmctl -c prod posture report --out report.html --sign auditor.pem",
     "hsmctl -c prod posture report --out report.html --sign 'pkcs11:token=audit;object=report'",
 )
-@click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
+@click.argument("clusters", type=Completed("cluster"), nargs=-1, metavar="[CLUSTER]...")
 @click.option(
     "--out",
     "file",
@@ -93,7 +94,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
     help="Output format: table, wide, json, jsonl, name. A file name means the same as --out.",
 )
 @passphrase_file_option
-@timeout_option
+@posture_timeout
 def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | None, deadline: float) -> int:
     """Write a report for an auditor: the result of every rule with its evidence, the clusters, and what to do.
 
@@ -105,7 +106,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
         raise UsageError(str(file), "a report is a .html or .pdf file", "--out report.html")
     kind = _REPORT if key is None else _SIGNED
     check_outputs((file, kind))
-    found = session.hsmctl.posture.check(PostureOptions(ids=clusters, seconds=deadline))
+    found = session.connection.use(PostureChecks).check(PostureOptions(ids=clusters, seconds=deadline))
     data = html_report(found).encode()
     if file.suffix.lower() == ".pdf":
         from hsmctl.posture.io.pdf import pdf
@@ -166,10 +167,12 @@ def _signed(session: Session, data: bytes, key: str) -> _Signed:
     Raises:
         HsmctlError: the key cannot be used.
     """
+    from hsmctl.access.signing_keys import SigningKeyOpener
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
-    signing = session.hsmctl.signing
-    opened = signing.keys.open(key, lambda: signing.ask(f"passphrase of {key}"), for_hsm=False)
+    opened = session.connection.use(SigningKeyOpener).open(
+        key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key)), for_hsm=False
+    )
     return _Signed(opened.sign(hashlib.sha256(data).digest()), opened.public_key, key_fingerprint(opened.public_key))
 
 

@@ -12,29 +12,26 @@ from urllib.parse import quote
 import click
 
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_format import age, counted
 from hsmctl.cli.output import envelope
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import Completed, OutputPath, TimeLimit
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Origin, Page, View
-from hsmctl.posture.commands.check_output import MARKS
-from hsmctl.posture.posture import PostureOptions
-from hsmctl.posture.rules.estate import Estate, EstateObject
-from hsmctl.posture.rules.estate_change import (
-    EstateChange,
-    differences,
-    not_compared,
-    values_text,
-    with_authors,
-)
-from hsmctl.posture.rules.observation import PostureSeverity
+from hsmctl.posture.commands.check import MARKS
+from hsmctl.posture.io.iam import iam_trail
+from hsmctl.posture.posture import PostureChecks, PostureOptions
+from hsmctl.posture.rules.snapshot import Estate, EstateObject
+from hsmctl.posture.rules.snapshot_change import EstateChange, differences, not_compared, values_text, with_authors
+from hsmctl.status.timeline import Timelines
 
-_LEVELS = {PostureSeverity.CRITICAL: Level.CRITICAL, PostureSeverity.HIGH: Level.CRITICAL}
+_LEVELS = {Severity.CRITICAL: Level.CRITICAL, Severity.HIGH: Level.CRITICAL}
 _FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
 
 
@@ -51,9 +48,10 @@ class PostureDiff:
     """What could not be read to find out who made the changes."""
 
 
-timeout_option = click.option(
+posture_timeout = click.option(
     "--timeout",
     "deadline",
+    cls=TimeLimit,
     type=Seconds(),
     default="60s",
     show_default=True,
@@ -66,16 +64,16 @@ timeout_option = click.option(
     "hsmctl -c prod posture snapshot --baseline",
     "hsmctl -c prod posture snapshot --out monday.json",
 )
-@click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
+@click.argument("clusters", type=Completed("cluster"), nargs=-1, metavar="[CLUSTER]...")
 @click.option("--baseline", is_flag=True, help="Store it as the state that posture diff compares with.")
 @click.option("--out", "file", metavar="FILE", type=OutputPath(_FILE), help="Write it to this file.")
-@timeout_option
+@posture_timeout
 def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, deadline: float, *, baseline: bool) -> int:
     """Record all that matters for security: clusters, HSMs, users, approvals, network rules, rights in IAM, trails.
 
     It has no secrets and no keys. Exit code 6: something could not be read.
     """
-    found = session.hsmctl.posture.snapshot(PostureOptions(ids=clusters, seconds=deadline))
+    found = session.connection.use(PostureChecks).snapshot(PostureOptions(ids=clusters, seconds=deadline))
     text = _json(session, found)
     if baseline:
         write_private(_baseline(session), text)
@@ -93,7 +91,7 @@ def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, dea
 )
 @click.argument("old", required=False, metavar="[OLD]", type=click.Path(path_type=Path))
 @click.argument("new", required=False, metavar="[NEW]", type=click.Path(path_type=Path))
-@timeout_option
+@posture_timeout
 def diff(session: Session, old: Path | None, new: Path | None, deadline: float) -> int:
     """Show what has changed since a snapshot, worst first, and who did it.
 
@@ -105,14 +103,16 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
     from hsmctl.posture.io.snapshot_files import read_snapshot
 
     before = read_snapshot(old or _stored_baseline(session))
-    after = read_snapshot(new) if new else session.hsmctl.posture.snapshot(PostureOptions(seconds=deadline))
+    after = (
+        read_snapshot(new) if new else session.connection.use(PostureChecks).snapshot(PostureOptions(seconds=deadline))
+    )
     if (before.account, before.region) != (after.account, after.region):
         raise UsageError("these snapshots", "they are of different accounts or regions", "compare two of the same")
     changes, unread = differences(before, after), tuple[str, ...]()
     if changes and new is None:
         clusters = dict.fromkeys(each.scope for each in changes if each.scope != after.account)
-        who, unread = authors(changes, clusters, session.hsmctl.timeline, before.at, after.at)
-        in_iam, unread_iam = iam_authors(changes, session.hsmctl.ports.iam_trail, before.at, after.at)
+        who, unread = authors(changes, clusters, session.connection.use(Timelines), before.at, after.at)
+        in_iam, unread_iam = iam_authors(changes, session.connection.use(iam_trail), before.at, after.at)
         changes, unread = with_authors(changes, {**who, **in_iam}), (*unread, *unread_iam)
     shown = PostureDiff(
         since=before.at, until=after.at, changes=changes, not_compared=not_compared(before, after), unread=unread
@@ -126,14 +126,14 @@ def _json(session: Session, found: Estate) -> bytes:
     """The snapshot as the JSON answer, whatever format is printed."""
     from hsmctl.base.json_encoding import indented
 
-    origin = Origin(environment=session.hsmctl.context.kind, account=found.account, region=found.region)
+    origin = Origin(environment=session.connection.context.kind, account=found.account, region=found.region)
     document = envelope(SNAPSHOT, found, origin, found.at, ())
     return indented(document).encode() + b"\n"
 
 
 def _baseline(session: Session) -> Path:
     """Where the context's baseline is stored."""
-    settings = session.hsmctl.settings
+    settings = session.connection.settings
     return settings.state_folder / "posture" / f"{quote(settings.context.name or 'default', safe='')}.json"
 
 
@@ -146,7 +146,7 @@ def _stored_baseline(session: Session) -> Path:
 
 
 def _exit(shown: PostureDiff) -> ExitCode:
-    if any(each.severity is not PostureSeverity.LOW for each in shown.changes):
+    if any(each.severity is not Severity.LOW for each in shown.changes):
         return ExitCode.NO
     return ExitCode.PARTIAL if shown.not_compared else ExitCode.OK
 

@@ -8,12 +8,13 @@ from textwrap import shorten
 from xml.etree.ElementTree import Element
 
 from hsmctl import __version__
+from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import counted
 from hsmctl.posture.io.html_elements import Child, page, tag
 from hsmctl.posture.io.report_drawings import SYMBOLS, chapter_bars, outcome_counts, zones
 from hsmctl.posture.posture import PostureReport
 from hsmctl.posture.rules.judge import PostureResult
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, PostureSeverity
+from hsmctl.posture.rules.observation import Observation, PostureOutcome
 from hsmctl.posture.rules.rule import RuleGroup
 
 _FIRST_STEPS = 8
@@ -56,7 +57,7 @@ def _summary(report: PostureReport) -> Iterator[Child]:
 
 def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
     severities = [each.severity for each in broken]
-    told = ", ".join(f"{severities.count(each)} {each}" for each in PostureSeverity if each in severities)
+    told = ", ".join(f"{severities.count(each)} {each}" for each in Severity if each in severities)
     says = f"{counted(len(broken), 'requirement')} not met ({told})" if broken else "All that was checked is met"
     return f"{says}; {counted(unknown, 'requirement')} could not be checked." if unknown else f"{says}."
 

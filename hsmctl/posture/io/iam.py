@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
 from typing import Any
@@ -12,8 +12,9 @@ from typing import Any
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.ports import Clock
+from hsmctl.connection import Connection, Service
 from hsmctl.posture.rules.account import IamUser, PolicyStatement, Principal, RootUser
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 _OF_SERVICES = "/aws-service-role/"
 """The path of roles that only AWS services can use."""
@@ -25,13 +26,8 @@ _ABOUT_CALLER = ("aws:multifactorauthage", "aws:sourceip", "aws:sourcevpc", "aws
 Policies = Mapping[str, tuple[PolicyStatement, ...]]
 
 
-class AwsAccountAccess:
-    """Implements AccountAccess with IAM and EC2."""
-
-    def __init__(self, client: Callable[[str], Any], clock: Clock) -> None:
-        """`client` makes a client of a service; no request is sent yet."""
-        self._new_client = client
-        self._clock = clock
+class AwsAccountAccess(Service):
+    """IAM: who may do what. Each method raises Denied if IAM does not allow the call, and Unreachable."""
 
     def root(self) -> RootUser:
         """The account's root user."""
@@ -51,7 +47,7 @@ class AwsAccountAccess:
             with translated("iam:GenerateCredentialReport"):
                 if self._iam.generate_credential_report()["State"] == "COMPLETE":
                     break
-            self._clock.sleep(1)
+            self.clock.sleep(1)
         else:
             raise Unreachable("iam:GenerateCredentialReport", "IAM is still writing the report", "try again")
         with translated("iam:GetCredentialReport"):
@@ -78,13 +74,13 @@ class AwsAccountAccess:
         if not instance_ids:
             return {}
         with translated("ec2:DescribeInstances"):
-            found = pages(self._new_client("ec2").describe_instances, InstanceIds=list(instance_ids))
+            found = pages(self.aws.client("ec2").describe_instances, InstanceIds=list(instance_ids))
             rows = [row for page in found for group in page["Reservations"] for row in group["Instances"]]
         return {row["InstanceId"]: row.get("IamInstanceProfile", {}).get("Arn", "") for row in rows}
 
     @cached_property
     def _iam(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
-        return self._new_client("iam")
+        return self.aws.client("iam")
 
 
 def iam_region(region: str) -> str:
@@ -175,3 +171,8 @@ def _is_guard(statement: Mapping[str, Any], operator: str, key: str, values: str
 
 def _listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - IAM writes one value or a list
     return [value] if isinstance(value, str | dict) else list(value)
+
+
+def iam_trail(connection: Connection) -> AwsCloudTrail:
+    """The event history of the region in which AWS records changes in IAM."""
+    return AwsCloudTrail(connection, iam_region(connection.account.region))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Any
 
@@ -11,18 +11,15 @@ from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.cluster.io.metrics import NAMESPACE
+from hsmctl.connection import Service
 from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, Trail
 from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rule
 
 _PREFIX = "/aws/cloudhsm/"
 
 
-class AwsAccountRecords:
-    """Implements AccountRecords for one region."""
-
-    def __init__(self, client: Callable[[str], Any]) -> None:
-        """`client` makes a client of a service; no request is sent yet."""
-        self._new_client = client
+class AwsAccountRecords(Service):
+    """CloudTrail, CloudWatch and CloudWatch Logs of a region."""
 
     def trails(self) -> tuple[Trail, ...]:
         """The trails that cover the region, also those of other regions and of the organization."""
@@ -51,7 +48,7 @@ class AwsAccountRecords:
 
     def _kept(self, bucket: str) -> tuple[int | None, str]:
         """The days after which a bucket's files are deleted, None if never; and why that is unknown."""
-        s3 = self._new_client("s3")
+        s3 = self.aws.client("s3")
         try:
             with translated("s3:GetLifecycleConfiguration"):
                 rules = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
@@ -67,7 +64,7 @@ class AwsAccountRecords:
     def alarms(self) -> tuple[MetricAlarm, ...]:
         """The alarms on metrics of CloudHSM, also those that compute with several metrics."""
         with translated("cloudwatch:DescribeAlarms"):
-            found = pages(self._new_client("cloudwatch").describe_alarms, AlarmTypes=["MetricAlarm"])
+            found = pages(self.aws.client("cloudwatch").describe_alarms, AlarmTypes=["MetricAlarm"])
             return tuple(each for page in found for raw in page.get("MetricAlarms", ()) for each in _alarms(raw))
 
     def watches(self) -> tuple[EventWatch, ...]:
@@ -83,7 +80,7 @@ class AwsAccountRecords:
         return (*self._event_rules(), *(each for each in filters if each.operations))
 
     def _event_rules(self) -> Iterator[EventWatch]:
-        events = self._new_client("events")
+        events = self.aws.client("events")
         with translated("events:ListRules"):
             rows = [row for page in pages(events.list_rules) for row in page["Rules"] if row.get("State") != "DISABLED"]
         for row in rows:
@@ -114,11 +111,11 @@ class AwsAccountRecords:
 
     @cached_property
     def _logs(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
-        return self._new_client("logs")
+        return self.aws.client("logs")
 
     @cached_property
     def _trail_client(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
-        return self._new_client("cloudtrail")
+        return self.aws.client("cloudtrail")
 
 
 def _records_management(selectors: Mapping[str, Any]) -> bool:

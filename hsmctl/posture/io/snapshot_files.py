@@ -9,7 +9,7 @@ from typing import Any
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
-from hsmctl.posture.rules.estate import Estate, EstateObject, UnreadKind
+from hsmctl.posture.rules.snapshot import Estate, EstateObject, UnreadKind
 
 SCHEMA = "posture.snapshot@1"
 """Larger than the snapshot of a thousand clusters."""

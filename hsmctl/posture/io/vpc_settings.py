@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
+from hsmctl.connection import Service
 from hsmctl.posture.rules.account import SubnetSettings
 
 
-class AwsVpcSettings:
-    """Implements VpcSettings with EC2."""
-
-    def __init__(self, client: Callable[[str], Any]) -> None:
-        """`client` makes a client of a service; no request is sent yet."""
-        self._new_client = client
+class AwsVpcSettings(Service):
+    """Settings of a region's VPCs that do not decide whether a packet arrives."""
 
     def subnets(self) -> Mapping[str, SubnetSettings]:
         """The subnets by their ids."""
@@ -46,4 +43,4 @@ class AwsVpcSettings:
 
     @cached_property
     def _ec2(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
-        return self._new_client("ec2")
+        return self.aws.client("ec2")

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from hsmctl.posture.rules.observation import PostureSeverity
+from hsmctl.base.findings import Severity
 from hsmctl.posture.rules.rule import rule
 
-_CRITICAL, _HIGH, _MEDIUM, _LOW = PostureSeverity
+_CRITICAL, _HIGH, _MEDIUM, _LOW = Severity
 _IAM = (
     rule(
         "IA-01",

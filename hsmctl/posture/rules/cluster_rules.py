@@ -12,8 +12,8 @@ from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.findings import FindingLevel
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.host.rules.client_level import ClientLevel
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
@@ -44,7 +44,7 @@ def from_status(
                 outcome=_OUTCOMES[each.severity],
                 says=each.says,
                 about=each.about,
-                fix=each.way_out,
+                fix=each.fix,
                 grade=each.grade,
                 at=each.at,
                 mild=each.severity is StatusSeverity.WARNING,
@@ -124,13 +124,13 @@ def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: Clu
         elif {each.what for each in outcome.value} & {"cluster", "addresses"} == {"cluster"}:
             yield not_applicable(f"{host} is a client of another cluster")
         else:
-            found = (_of_client(each) for each in outcome.value if each.level is not ClientLevel.OK)
+            found = (_of_client(each) for each in outcome.value if each.level is not FindingLevel.OK)
             yield from or_kept(found, f"{host} passes all {len(outcome.value)} checks")
 
 
 def _of_client(found: ClientFinding) -> Observation:
     says = f"{found.host}, {found.component}, {found.what}: {found.says}"
-    return replace(broken(says, found.host, found.fix), mild=found.level is ClientLevel.WARN)
+    return replace(broken(says, found.host, found.fix), mild=found.level is FindingLevel.WARN)
 
 
 def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:

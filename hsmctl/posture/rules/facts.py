@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, Cluster
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.cluster.rules.audit_log import AuditEntry

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.findings import Severity
 from hsmctl.base.waiver import Waiver
 from hsmctl.posture.rules import account_rules, backup_rules, cluster_rules, log_rules, network_rules, user_rules
 from hsmctl.posture.rules.access_catalogue import ACCESS_RULES
@@ -15,9 +16,8 @@ from hsmctl.posture.rules.account_catalogue import ACCOUNT_RULES
 from hsmctl.posture.rules.cluster_catalogue import CLUSTER_RULES
 from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
 from hsmctl.posture.rules.key_rules import KEY_RULES, of_keys
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, PostureSeverity, kept, not_applicable, unknown
+from hsmctl.posture.rules.observation import Observation, PostureOutcome, kept, not_applicable, unknown, waived
 from hsmctl.posture.rules.rule import PostureRule
-from hsmctl.posture.rules.waived import waived
 from hsmctl.status.rules.finding import StatusTopic
 
 EVERY_RULE: Mapping[str, PostureRule] = {
@@ -52,11 +52,11 @@ class PostureResult:
         return self.observations[0].outcome
 
     @property
-    def severity(self) -> PostureSeverity:
+    def severity(self) -> Severity:
         """The rule's severity, or medium if everything that was found is mild."""
         found = [each for each in self.observations if each.outcome is self.outcome]
-        mild = all(each.mild for each in found) and self.rule.severity is not PostureSeverity.LOW
-        return PostureSeverity.MEDIUM if mild else self.rule.severity
+        mild = all(each.mild for each in found) and self.rule.severity is not Severity.LOW
+        return Severity.MEDIUM if mild else self.rule.severity
 
 
 def _status(*topics: StatusTopic, quiet: Observation) -> _Check:
@@ -150,7 +150,7 @@ def needed_facts(only: Sequence[str]) -> frozenset[str]:
 
 def worst_first(results: Iterable[PostureResult]) -> tuple[PostureResult, ...]:
     """Broken rules first, then unknown ones; the most severe first."""
-    outcomes, severities = list(PostureOutcome), list(PostureSeverity)
+    outcomes, severities = list(PostureOutcome), list(Severity)
     order = list(EVERY_RULE)
     return tuple(
         sorted(

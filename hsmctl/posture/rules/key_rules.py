@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
+from hsmctl.base.findings import Severity
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, PostureSeverity, broken, kept, not_applicable, unknown
+from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
 from hsmctl.token.rules.key import text
 
@@ -16,7 +17,7 @@ _NAMED = 5
 KEY_RULES: Mapping[str, PostureRule] = {
     rule.rule_id: PostureRule(
         rule_id=rule.rule_id,
-        severity=PostureSeverity(rule.severity),
+        severity=Severity(rule.severity),
         says=rule.says,
         why=rule.why,
         fix=f"hsmctl key lint --rule {rule.rule_id} --cluster CLUSTER",
@@ -42,6 +43,6 @@ def of_keys(rule_id: str, found: LintResult, _: ClusterFacts) -> Iterator[Observ
         yield broken(f"{', '.join(labels[:_NAMED])}{more}: {saw}", about=labels[0] if len(labels) == 1 else "")
     for each in found.unjudged:
         if each.rule.rule_id == rule_id:
-            yield unknown(f"{len(each.keys)} keys could not be checked: {each.doubt.why}", fix=each.doubt.way_out)
+            yield unknown(f"{len(each.keys)} keys could not be checked: {each.doubt.why}", fix=each.doubt.fix)
     if not alike and not result.unjudged:
         yield kept(f"{result.keys} keys")

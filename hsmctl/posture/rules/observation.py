@@ -2,21 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
+from fnmatch import fnmatchcase
 
 from hsmctl.base.evidence import Grade
-
-
-class PostureSeverity(StrEnum):
-    """How bad it is if a rule is broken, worst first."""
-
-    CRITICAL = "critical"
-    HIGH = "high"
-    MEDIUM = "medium"
-    LOW = "low"
+from hsmctl.base.waiver import Waiver
 
 
 class PostureOutcome(StrEnum):
@@ -73,3 +66,24 @@ def or_kept(found: Iterable[Observation], says: str) -> Iterator[Observation]:
     """The observations; if there are none, the rule is kept."""
     seen = tuple(found)
     yield from seen or (kept(says),)
+
+
+_OPEN = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
+
+
+def waived(observation: Observation, rule_id: str, scope: str, waivers: Sequence[Waiver], now: datetime) -> Observation:
+    """The observation as waived, if a waiver that has not ended covers it; an ended one is mentioned."""
+    if observation.outcome not in _OPEN:
+        return observation
+    for waiver in waivers:
+        if waiver.rule != rule_id or not _covers(waiver, observation, scope):
+            continue
+        told = f"{waiver.reason}, until {waiver.until:%Y-%m-%d}"
+        if now.date() <= waiver.until:
+            return replace(observation, outcome=PostureOutcome.WAIVED, waiver=told)
+        return replace(observation, says=f"{observation.says}; its waiver ended on {waiver.until:%Y-%m-%d}")
+    return observation
+
+
+def _covers(waiver: Waiver, observation: Observation, scope: str) -> bool:
+    return any(fnmatchcase(name, waiver.about) for name in (observation.about, scope) if name or waiver.about == "*")

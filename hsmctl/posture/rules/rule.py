@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hsmctl.posture.rules.observation import PostureSeverity
+from hsmctl.base.findings import Severity
 
 
 class RuleGroup(StrEnum):
@@ -43,7 +43,7 @@ class PostureRule:
     """One rule."""
 
     rule_id: str
-    severity: PostureSeverity
+    severity: Severity
     says: str
     """The requirement."""
     why: str
@@ -59,6 +59,6 @@ class PostureRule:
         return RuleGroup(self.rule_id.partition("-")[0])
 
 
-def rule(rule_id: str, severity: PostureSeverity, says: str, why: str, fix: str, basis: str) -> PostureRule:
+def rule(rule_id: str, severity: Severity, says: str, why: str, fix: str, basis: str) -> PostureRule:
     """A rule, with its parts in the order in which people read them."""
     return PostureRule(rule_id=rule_id, severity=severity, says=says, why=why, fix=fix, basis=basis)

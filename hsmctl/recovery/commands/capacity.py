@@ -7,10 +7,13 @@ from dataclasses import dataclass
 
 import click
 
+from hsmctl.cli.parameters import CLUSTER_NAME, TimeLimit
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
+from hsmctl.recovery.capacity import Capacities
 from hsmctl.recovery.commands.finding_output import check_of, fix_lines
 from hsmctl.recovery.rules.capacity import LimitUse
 from hsmctl.recovery.rules.finding import OK, worst
@@ -34,16 +37,20 @@ class ClusterCapacity:
 
 
 @verb("capacity", "hsmctl -c prod cluster capacity", "hsmctl -c prod cluster capacity -o nagios", checks=True)
-@click.argument("cluster", required=False)
-@click.option("--timeout", "deadline", type=Seconds(), default="3m", show_default=True, help="Time limit.")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="3m", show_default=True, help="Time limit."
+)
 def capacity(session: Session, cluster: str | None, deadline: float) -> int:
     """Show how much of each limit is used, and when it is reached if growth goes on.
 
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
     """
+    from hsmctl.recovery.drills import lasting_cluster
+
     session.check_account()
-    chosen = session.hsmctl.recovery.cluster(cluster)
-    found = session.hsmctl.recovery.capacity.read(chosen, deadline - session.lived())
+    chosen = lasting_cluster(session.connection, cluster)
+    found = session.connection.use(Capacities).read(chosen, deadline - session.age())
     code = worst(each.finding for each in found).exit_code
     return session.show(CAPACITY, ClusterCapacity(chosen.cluster_id, found), region=chosen.region, code=code)
 

@@ -16,10 +16,12 @@ from hsmctl.base.text_format import instant
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.cluster.backups import Backups
 from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, DrillVerdict, origin
 
 _MARKS = {DrillVerdict.PASSED: Mark.REPORTED, DrillVerdict.FAILED: Mark.BAD, DrillVerdict.UNKNOWN: Mark.UNREADABLE}
@@ -32,13 +34,18 @@ _FILE = click.Path(path_type=Path)
     "hsmctl -c prod backup drill --dry-run",
     "hsmctl -c prod backup drill cluster-a2b3c4d5e6f --backup backup-q2w3e4r5t6y --confirm 4d5e6f",
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--backup", metavar="BACKUP", help="Backup to restore. Default: the newest.")
 @click.option("--manifest", metavar="FILE", type=_FILE, help="Manifest. Default: the last one before the backup.")
 @click.option(
     "--signer", metavar="FILE", type=_FILE, help="Public key of the manifest, if the journal does not know it."
 )
-@click.option("--client", metavar="NAME", help="Client host that reads the keys. Default: the first that answers.")
+@click.option(
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host that reads the keys. Default: the first that answers.",
+)
 @click.option("--subnet", metavar="ID", help="Subnet of the temporary cluster. Default: one of the cluster's.")
 @changes
 def drill(
@@ -56,13 +63,14 @@ def drill(
     The plan shows the cost first. The cluster itself is not changed, and no key is used. "hsmctl recovery manifest"
     signs the manifest. Exit code 1: the drill failed. 3: it could not compare.
     """
-    from hsmctl.recovery.drill_plans import DrillOptions
+    from hsmctl.recovery.drills import DrillOptions, Drills
+    from hsmctl.recovery.manifests import crypto_user
 
     def make() -> Plan:
         wanted = DrillOptions(manifest=manifest, signer=signer, client=client, subnet=subnet)
-        plan = session.hsmctl.recovery.plans.plan_drill(_backup(session, cluster, backup), wanted)
+        plan = session.connection.use(Drills).plan_drill(_backup(session, cluster, backup), wanted)
         if not options.dry_run:
-            session.hsmctl.recovery.login()  # no prompt may wait while an HSM costs money
+            crypto_user(session.connection)  # no prompt may wait while an HSM costs money
         return plan
 
     return run_change(session, options, make, partial(_finish, session))
@@ -73,19 +81,23 @@ verbs = (drill,)
 
 def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
     """The named backup, or the cluster's newest; the cluster can be deleted or in another region."""
-    recovery = session.hsmctl.recovery
+    from hsmctl.recovery.drills import Drills, lasting_cluster
+
+    connection = session.connection
     if name is None:
-        return recovery.plans.newest(cluster or recovery.cluster(None).cluster_id)
-    found = session.hsmctl.backup.show(name)
+        return connection.use(Drills).newest(cluster or lasting_cluster(connection, None).cluster_id)
+    found = session.connection.use(Backups).show(name)
     if cluster not in (None, origin(found)):
         raise Conflict(name, f"it is a backup of {origin(found)}", f"hsmctl backup list {cluster}")
     return found
 
 
 def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
+    from hsmctl.recovery.drills import DrillRunners
+
     with suppress(DrillNotPassed):
         run_with_progress(session, events)
-    result = session.hsmctl.recovery.drills.result(plan.steps[0])
+    result = session.connection.use(DrillRunners).result(plan.steps[0])
     return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code)
 
 

@@ -10,11 +10,13 @@ from pathlib import Path
 import click
 
 from hsmctl.base.marks import Mark
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, TimeLimit
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, Seconds, passphrase_file_option, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import Noun, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
@@ -46,7 +48,7 @@ class ManifestWritten:
 
 
 @verb("report", "hsmctl -c prod recovery report", "hsmctl -c prod recovery report --max-age 30d -o nagios", checks=True)
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--to", "target", metavar="REGION", help="Region that should take over. Default: search all regions.")
 @click.option(
     "--max-age",
@@ -55,16 +57,21 @@ class ManifestWritten:
     show_default=True,
     help="Maximum age of drill and manifest.",
 )
-@click.option("--timeout", "deadline", type=Seconds(), default="60s", show_default=True, help="Time limit.")
+@click.option(
+    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="60s", show_default=True, help="Time limit."
+)
 def report(session: Session, cluster: str | None, target: str | None, max_age: float, deadline: float) -> int:
     """Show when a drill last passed, whether another region could take over, and what is missing.
 
     Exit code 1: something is missing. 6: something could not be read.
     """
+    from hsmctl.recovery.drills import lasting_cluster
+    from hsmctl.recovery.report import RecoveryReports
+
     session.check_account()
-    recovery, most = session.hsmctl.recovery, timedelta(seconds=max_age)
-    chosen = recovery.cluster(cluster)
-    found = recovery.reports.report(chosen, seconds=deadline - session.lived(), region=target, most=most)
+    connection, most = session.connection, timedelta(seconds=max_age)
+    chosen = lasting_cluster(connection, cluster)
+    found = connection.use(RecoveryReports).report(chosen, seconds=deadline - session.age(), region=target, most=most)
     return session.show(REPORT, found, region=chosen.region, code=found.level.exit_code)
 
 
@@ -73,14 +80,18 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     "hsmctl -c prod recovery manifest --sign alice.pem",
     "hsmctl -c prod recovery manifest --sign 'pkcs11:token=audit;object=manifest' --out manifest.json",
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--sign", "key", metavar="KEY", required=True, help="RSA-2048 key that signs: a PEM file or PKCS#11 URI.")
 @click.option(
     "--out", "copy", metavar="FILE", type=OutputPath(MANIFEST_FILE, dir_okay=False), help="Also write it to this file."
 )
-@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
+@click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 @passphrase_file_option
-@click.option("--timeout", "deadline", type=Seconds(), default="5m", show_default=True, help="Time limit.")
+@click.option(
+    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="5m", show_default=True, help="Time limit."
+)
 def manifest(
     session: Session, cluster: str | None, key: str, copy: Path | None, client: str | None, deadline: float
 ) -> int:
@@ -88,11 +99,17 @@ def manifest(
 
     It is kept in the state folder and holds no secret. A cluster whose HSMs differ is refused.
     """
+    from hsmctl.access.signing_keys import SigningKeyOpener
+    from hsmctl.recovery.drills import lasting_cluster
+    from hsmctl.recovery.manifests import Manifests
+
     session.check_account()
-    signing, recovery = session.hsmctl.signing, session.hsmctl.recovery
-    chosen = recovery.cluster(cluster)
-    opened = signing.keys.open(key, lambda: signing.ask(f"passphrase of {key}"))
-    signed = recovery.manifests.sign(chosen, opened, host=client, copy=copy, seconds=deadline)
+    connection = session.connection
+    chosen = lasting_cluster(connection, cluster)
+    opened = session.connection.use(SigningKeyOpener).open(
+        key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key))
+    )
+    signed = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)
     written = ManifestWritten(
         cluster_id=chosen.cluster_id,
         file=str(signed.file),
@@ -116,7 +133,9 @@ def manifest(
 @changes
 def clean(session: Session, temporary: str | None, options: ChangeOptions) -> int:
     """Delete the temporary cluster of a drill that cannot be resumed, with its HSMs and backups."""
-    return run_change(session, options, lambda: session.hsmctl.recovery.plans.plan_clean(temporary))
+    from hsmctl.recovery.drills import Drills
+
+    return run_change(session, options, lambda: session.connection.use(Drills).plan_clean(temporary))
 
 
 noun = Noun("recovery", "Find out whether keys come back after a disaster.", report, manifest, clean)

@@ -8,12 +8,15 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, TimeLimit
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
 from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
 from hsmctl.recovery.rules.what_if import Loss, LossOutcome, after, losses
+from hsmctl.recovery.what_if import WhatIfs
 
 
 def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -> str | None:
@@ -30,9 +33,9 @@ def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -
     "hsmctl -c prod cluster what-if --region eu-central-1",
     checks=True,
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--zone", metavar="ZONE", help="Availability Zone that is lost. Default: each zone in turn.")
-@click.option("--hsm", metavar="HSM", help="HSM that is lost, by id or address.")
+@click.option("--hsm", type=Completed("hsm"), metavar="HSM", help="HSM that is lost, by id or address.")
 @click.option(
     "--region",
     "lost_region",
@@ -45,7 +48,9 @@ def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -
     type=click.Choice(["control", "login"]),
     help="Evidence about keys: AWS's counts (control), plus a crypto user (login). Default: login, or each lab HSM.",
 )
-@click.option("--timeout", "deadline", type=Seconds(), default="3m", show_default=True, help="Time limit.")
+@click.option(
+    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="3m", show_default=True, help="Time limit."
+)
 def what_if(
     session: Session,
     cluster: str | None,
@@ -59,16 +64,18 @@ def what_if(
 
     It changes nothing and uses no key. Exit code 1: something would be lost or stop. 6: something is unknown.
     """
+    from hsmctl.recovery.drills import lasting_cluster
+
     if zone is not None and hsm is not None:
         raise UsageError("cluster what-if", "give either --zone or --hsm", f"--zone {zone}")
     session.check_account()
-    chosen = session.hsmctl.recovery.cluster(cluster)
+    chosen = lasting_cluster(session.connection, cluster)
     if lost_region and lost_region != chosen.region:
         raise UsageError(f"--region {lost_region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
     if lost_region and zone is None and hsm is None:
-        found = _without_region(session, chosen, deadline - session.lived())
+        found = _without_region(session, chosen, deadline - session.age())
     else:
-        found = _without(session, chosen, losses(chosen, zone, hsm), via, deadline - session.lived())
+        found = _without(session, chosen, losses(chosen, zone, hsm), via, deadline - session.age())
     return session.show(WHAT_IF, found, region=chosen.region, code=worst(_findings(found)).exit_code)
 
 
@@ -78,15 +85,19 @@ verbs = (what_if,)
 def _without(
     session: Session, cluster: Cluster, lost: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
-    recovery, login = session.hsmctl.recovery, None if via == "control" else session.hsmctl.checking_login()
-    facts = recovery.what_if.facts(cluster, recovery.key_reader(login, by_host=via == "login"), seconds)
+    connection, login = session.connection, None if via == "control" else session.connection.checking_login()
+    facts = connection.use(WhatIfs).facts(
+        cluster, connection.use(WhatIfs).key_reader(login, by_host=via == "login"), seconds
+    )
     return tuple(after(facts, loss) for loss in lost)
 
 
 def _without_region(session: Session, cluster: Cluster, seconds: float) -> tuple[LossOutcome, ...]:
-    recovery = session.hsmctl.recovery
-    facts = recovery.what_if.facts(cluster, recovery.key_reader(None), seconds / 2)
-    standby = recovery.reports.report(cluster, seconds=seconds / 2).standby
+    from hsmctl.recovery.report import RecoveryReports
+
+    connection = session.connection
+    facts = connection.use(WhatIfs).facts(cluster, connection.use(WhatIfs).key_reader(None), seconds / 2)
+    standby = connection.use(RecoveryReports).report(cluster, seconds=seconds / 2).standby
     return (after(facts, Loss("region", cluster.region), standby),)
 
 

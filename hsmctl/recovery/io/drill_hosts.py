@@ -7,15 +7,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Self
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.ports import Clock
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.host.io.context_clients import ConnectedClient, ContextClients, TerminalHosts
+from hsmctl.connection import Connection
+from hsmctl.host.io.context_clients import ConnectedClient, ContextClients
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import PORTS
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.client_hosts import HostConnections
 
 _MISSING = "/nonexistent/hsmctl-drill"
 _TRY = """IFS= read -r cli; file=$(mktemp) || exit; trap 'rm -f "$file"' EXIT; cat > "$file"
@@ -26,9 +31,14 @@ _REMOVE = f'{_FILE}; rm -f -- "$file"'
 
 
 class HostDrillFiles:
-    """Implements DrillHosts."""
+    """A second configuration file of cloudhsm-cli on a client host. Methods raise the errors of `Clients`."""
 
-    def __init__(self, hosts: TerminalHosts, entries: Sequence[ClientEntry], clock: Clock) -> None:
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(connection.hosts, connection.context.clients, connection.clock)
+
+    def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._clients = ContextClients(hosts, entries, clock)
 
     def takes_own_file(self, host: str) -> bool:
@@ -38,7 +48,7 @@ class HostDrillFiles:
             return _MISSING in _run(client, _TRY, f"{client.entry.cli or CLI}\n{_changed(client, 0, missing)}")
 
     def write(self, host: str, cluster: Cluster, like: int) -> str:
-        """Write the file of a cluster and return its path."""
+        """Write a file for this cluster, with the certificates of the configured cluster at this place; its path."""
         members = {
             "cluster_id": cluster.cluster_id,
             "servers": [{"hostname": hsm.address, "port": min(PORTS), "enable": True} for hsm in cluster.active_hsms],
@@ -48,7 +58,7 @@ class HostDrillFiles:
             return _run(client, _WRITE, f"{cluster.cluster_id}\n{_changed(client, like, members)}").splitlines()[-1]
 
     def remove(self, host: str, cluster_id: str) -> None:
-        """Remove the file of a cluster."""
+        """Remove the file of this cluster, if there is one."""
         with self._clients.connected(host) as client:
             _run(client, _REMOVE, f"{cluster_id}\n")
 

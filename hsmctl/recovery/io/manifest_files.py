@@ -10,13 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.documents import json_document
-from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.file_errors import explained
+from hsmctl.base.errors import Conflict, UsageError, explained
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_file import LARGEST_DOCUMENT, decoded, read_limited
-from hsmctl.host.cli_ports import SigningKey
+from hsmctl.host.approval import SigningKey
 from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry

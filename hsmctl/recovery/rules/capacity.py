@@ -8,10 +8,11 @@ from itertools import combinations
 from statistics import median
 from typing import NamedTuple
 
-from hsmctl.aws.metric_values import Sample
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.creation_checks import Quota
-from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, RecoveryLevel
+from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
 from hsmctl.status.rules.fact_findings import FULL, NEARLY
 
 LEAST_DAYS = 7
@@ -37,7 +38,7 @@ class LimitUse:
     limit: int
     used: int | None = None
     percent: int | None = None
-    level: RecoveryLevel = UNKNOWN
+    level: FindingLevel = UNKNOWN
     history_days: int | None = None
     """Days with a value; None for a limit that has no history."""
     per_day: float | None = None
@@ -87,7 +88,7 @@ def _growth(days: Days) -> float | None:
     return round(median((days[later] - days[day]) / (later - day) for day, later in combinations(sorted(days), 2)), 2)
 
 
-def _level(percent: int, days_left: int) -> RecoveryLevel:
+def _level(percent: int, days_left: int) -> FindingLevel:
     if percent >= FULL or days_left <= _URGENT_DAYS:
         return BAD
     return WARN if percent >= NEARLY or days_left <= _SOON_DAYS else OK

@@ -4,36 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
 
-from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import Mark
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import brief, printable
 
 MORE_QUOTA = "request a higher quota: AWS console, Service Quotas, AWS CloudHSM"
 
 
-class RecoveryLevel(StrEnum):
-    """How serious a statement is, worst first."""
-
-    BAD = "bad"
-    UNKNOWN = "unknown"
-    WARN = "warn"
-    OK = "ok"
-
-    @property
-    def mark(self) -> Mark:
-        """Its mark in tables."""
-        return {"bad": Mark.BAD, "unknown": Mark.UNREADABLE, "warn": Mark.ATTENTION}.get(self, Mark.REPORTED)
-
-    @property
-    def exit_code(self) -> ExitCode:
-        """The exit code of a command whose worst statement has this level."""
-        return {"bad": ExitCode.NO, "unknown": ExitCode.PARTIAL}.get(self, ExitCode.OK)
-
-
-BAD, UNKNOWN, WARN, OK = RecoveryLevel
+BAD, UNKNOWN, WARN, OK = FindingLevel
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +20,7 @@ class RecoveryFinding:
     """One statement."""
 
     topic: str
-    level: RecoveryLevel
+    level: FindingLevel
     says: str
     fix: str = ""
     names: tuple[str, ...] = ()
@@ -53,9 +32,9 @@ def unread(topic: str, failed: Failed) -> RecoveryFinding:
     return RecoveryFinding(topic, UNKNOWN, f"not read: {failed.error}", failed.error.hint)
 
 
-def worst(findings: Iterable[RecoveryFinding]) -> RecoveryLevel:
+def worst(findings: Iterable[RecoveryFinding]) -> FindingLevel:
     """The worst level of these statements."""
-    return min((each.level for each in findings), key=list(RecoveryLevel).index, default=OK)
+    return FindingLevel.worst((each.level for each in findings), default=OK)
 
 
 def some(names: Sequence[str]) -> str:

@@ -8,12 +8,13 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.backup import Freshness, checked
 from hsmctl.cluster.rules.safety_checks import MOST_FRESH
 from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict
-from hsmctl.recovery.rules.drill_steps import DrillLeftover
-from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, RecoveryLevel
+from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding
+from hsmctl.status.rules.drill_leftovers import DrillLeftover
 
 PROOF_AGE = timedelta(days=90)
 
@@ -23,7 +24,7 @@ class RecoveryReport:
     """Whether a cluster can be recovered."""
 
     cluster_id: str
-    level: RecoveryLevel
+    level: FindingLevel
     proof: DrillResult | None
     """The newest drill that passed."""
     home: tuple[RecoveryFinding, ...]

@@ -13,8 +13,8 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.recovery.rules.capacity import RegionQuotas
 from hsmctl.recovery.rules.drill import origin, ready_backups
-from hsmctl.recovery.rules.drill_steps import TAG
 from hsmctl.recovery.rules.finding import BAD, MORE_QUOTA, OK, UNKNOWN, WARN, RecoveryFinding, some, unread
+from hsmctl.status.rules.drill_leftovers import TAG
 
 _COPY = "backup copy"
 

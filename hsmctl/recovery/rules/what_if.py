@@ -6,14 +6,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm
-from hsmctl.aws.metric_values import KeyStore
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import counted, instant
 from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.recovery.rules.client_loss import ClientFacts, client_after
-from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, RecoveryLevel, some, unread, worst
+from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, some, unread, worst
 from hsmctl.recovery.rules.sole_copies import TOPIC, by_evidence, by_readings
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
 from hsmctl.token.rules.replica import Reading
@@ -52,7 +53,7 @@ class LossOutcome:
 
     cluster_id: str
     loss: Loss
-    level: RecoveryLevel
+    level: FindingLevel
     hsms_lost: tuple[str, ...]
     hsms_left: tuple[str, ...]
     findings: tuple[RecoveryFinding, ...]
@@ -150,7 +151,7 @@ def _key_stores(facts: LossFacts, left: Sequence[Hsm]) -> Iterator[RecoveryFindi
         yield RecoveryFinding(f"key store {store.name}", *_key_store(store, len({hsm.zone for hsm in left})))
 
 
-def _key_store(store: KeyStore, zones: int) -> tuple[RecoveryLevel, str]:
+def _key_store(store: KeyStore, zones: int) -> tuple[FindingLevel, str]:
     if store.state != "connected":
         return WARN, f"it is {store.state} already"
     if not zones:

@@ -16,12 +16,13 @@ from types import FrameType
 
 import click
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import counted
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import OutputPath, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
 from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
@@ -37,6 +38,7 @@ from hsmctl.status.commands.targets import (
     print_targets,
     probes_of,
 )
+from hsmctl.status.io.prometheus import PrometheusExporter
 from hsmctl.status.metrics import MetricsService
 from hsmctl.status.metrics_file import METRICS_FILE
 from hsmctl.status.rules.metrics import MetricFamily
@@ -62,10 +64,11 @@ class MetricsWritten:
     "serve",
     "hsmctl -c prod metrics serve --count 1",
     "hsmctl -c prod metrics serve --listen 127.0.0.1:9556 --every 2m --regions eu-central-1,us-east-1 --count 2",
+    repeats=True,
 )
 @click.option("--listen", metavar="ADDRESS:PORT", default=ADDRESS, show_default=True, help="Address to listen on.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
-@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit of a collection.")
+@timeout_option("30s", "Time limit of a collection.")
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
 @HOST
 @REGIONS
@@ -114,9 +117,9 @@ def serve_metrics(
     def families() -> tuple[MetricFamily, ...]:
         return *(service.unfinished_families() if probe_only else service.families()), *probes.families()
 
-    with _until_sigterm(), closing(probes), session.unbound.exporter.serve(address, port, families, probes) as at:
+    with _until_sigterm(), closing(probes), PrometheusExporter().serve(address, port, families, probes) as at:
         log(logging.INFO, f"metrics at http://{at[0]}:{at[1]}/metrics, collected every {every:g} s")
-        for _ in _rounds(session.unbound.clock, every, count):
+        for _ in _rounds(session.without_context.clock, every, count):
             for text in _collect(service):
                 log(logging.WARNING, text)
     return ExitCode.OK
@@ -128,9 +131,7 @@ def serve_metrics(
     "hsmctl -c prod metrics write hsmctl.prom --regions eu-central-1,us-east-1 --max-age 30h",
 )
 @click.argument("out", metavar="FILE", type=OutputPath(METRICS_FILE, dir_okay=False))
-@click.option(
-    "--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit; what is missing then is unknown."
-)
+@timeout_option("30s", "Time limit; what is missing then is unknown.")
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
 @HOST
 @REGIONS
@@ -152,11 +153,11 @@ def write_metrics(
     """
     if out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
-    left = max(1.0, deadline - session.lived())
+    left = max(1.0, deadline - session.age())
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=left)
     service = _service(session, regions, contexts, options)
     found = service.collect()
-    series = session.hsmctl.exporter.write(out, service.families())
+    series = PrometheusExporter().write(out, service.families())
     written = MetricsWritten(
         file=str(out),
         series=series,
@@ -184,11 +185,11 @@ noun = Noun(
 def _service(
     session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
 ) -> MetricsService:
-    facade = session.hsmctl
+    connection = session.connection
     return MetricsService(
-        clock=facade.clock,
+        clock=connection.clock,
         regions=regions_of(session, regions, contexts, options, clusters=clusters),
-        environment=facade.context.kind,
+        environment=connection.context.kind,
         seconds=options.seconds + _GRACE,
     )
 

@@ -3,18 +3,369 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import timedelta
+from dataclasses import dataclass
+from datetime import datetime, timedelta
 from functools import partial
 
 import click
 
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
+from hsmctl.base.evidence import Grade, Ok
+from hsmctl.base.marks import GRADES, Mark
+from hsmctl.base.text_format import age, counted
+from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
-from hsmctl.cli.verb import Seconds, verb
-from hsmctl.status.commands.status_output import VIEW, document
-from hsmctl.status.rules.unfinished import WorkState
-from hsmctl.status.status import RegionReader, StatusOptions, read_regions
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.status.rules.fact_findings import LAST_CHECK, UNFINISHED
+from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus, exit_code
+from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
+from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
+from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+_LEVELS: Mapping[str, Level] = {
+    StatusSeverity.CRITICAL: Level.CRITICAL,
+    StatusSeverity.UNKNOWN: Level.UNKNOWN,
+    StatusSeverity.WARNING: Level.WARNING,
+    StatusSeverity.PENDING: Level.OK,
+    StatusSeverity.OK: Level.OK,
+}
+_MARKS: Mapping[str, Mark] = {
+    StatusSeverity.CRITICAL: Mark.BAD,
+    StatusSeverity.UNKNOWN: Mark.UNREADABLE,
+    StatusSeverity.WARNING: Mark.ATTENTION,
+    StatusSeverity.PENDING: Mark.PENDING,
+}
+_MAX_NAMED = 5
+"""Most problems to name in a monitoring line, beside unfinished work."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StatusFindingRow:
+    """One statement about a cluster."""
+
+    topic: str
+    """state, hsm, zones, keys, users, kms, backup, reach, certificate, capacity, type, hold or operation."""
+    about: str | None
+    """The HSM, key store, certificate or limit it is about; null for the cluster itself."""
+    severity: str
+    """critical, unknown, warning, pending or ok."""
+    brief: str
+    says: str
+    grade: str | None
+    """How it is known; null if the finding is that something is unknown."""
+    at: datetime | None
+    """Time of the data, if it is not current."""
+    way_out: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterStatusRow:
+    """Status of one cluster."""
+
+    cluster_id: str
+    name: str | None
+    context: str | None
+    region: str
+    state: str
+    hsms_active: int
+    hsms_total: int
+    zones: Mapping[str, int]
+    """ACTIVE HSMs by zone."""
+    severity: str
+    """The worst of its findings."""
+    why: str
+    """The sentence of the worst finding."""
+    findings: tuple[StatusFindingRow, ...]
+    """Worst first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnreadRegionRow:
+    """A region that could not be read."""
+
+    place: str
+    why: str
+    hint: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnfinishedRow:
+    """An interrupted operation that is on none of the listed clusters, or what a drill left."""
+
+    about: str
+    """The id of the operation, or of the drill's temporary cluster."""
+    state: str
+    """interrupted, left-behind, or unknown if it could not be read."""
+    severity: str
+    context: str | None
+    region: str
+    says: str
+    since: datetime | None
+    way_out: str | None
+    """The command that resumes or removes it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StatusShown:
+    """Status of clusters, worst first."""
+
+    severity: str
+    says: str
+    exit: int
+    counts: Mapping[str, int]
+    """Findings by severity."""
+    clusters: tuple[ClusterStatusRow, ...]
+    unread: tuple[UnreadRegionRow, ...]
+    """Regions that could not be listed."""
+    not_asked: str | None = None
+    """What this run did not ask, and what asks it; null without a cluster."""
+    unfinished: tuple[UnfinishedRow, ...] = ()
+
+
+_NOT_ASKED = "not asked: users, quorum and trust anchors on client hosts; --host asks"
+_KEYS_NOT_ASKED = "not asked: values and attributes of keys; hsmctl sync check asks"
+
+
+def document(surveyed: Sequence[RegionStatus], *, host: bool) -> StatusShown:
+    """Convert the answers of the regions for output; `host` says whether client hosts were asked."""
+    rows = [(each.region, one) for each in surveyed if isinstance(each.outcome, Ok) for one in each.outcome.value]
+    order = list(StatusSeverity)
+    rows.sort(key=lambda row: order.index(row[1].severity))
+    unread = tuple(
+        UnreadRegionRow(place=str(each.region), why=str(each.error), hint=each.error.hint or None)
+        for each in surveyed
+        if each.error
+    )
+    work = [(each.region, one) for each in surveyed for one in each.unfinished]
+    others = [one.severity for _, one in work]
+    found = [*(finding.severity for _, one in rows for finding in one.findings), *others]
+    counts = {str(severity): found.count(severity) for severity in StatusSeverity}
+    worst = min([*(one.severity for _, one in rows), *others], key=order.index, default=StatusSeverity.OK)
+    if unread and worst not in (StatusSeverity.CRITICAL, StatusSeverity.UNKNOWN):
+        worst = StatusSeverity.UNKNOWN
+    errors = [each.error for each in surveyed if each.error]
+    code = exit_code([one for _, one in rows], errors)
+    if others and code in (ExitCode.OK, ExitCode.PARTIAL):
+        code = ExitCode.NO if StatusSeverity.WARNING in others else ExitCode.PARTIAL
+    return StatusShown(
+        severity=worst,
+        says=_summary(counts, len(rows), len(unread)),
+        exit=code,
+        counts=counts,
+        clusters=tuple(_row(region, one) for region, one in rows),
+        unread=unread,
+        not_asked=(_KEYS_NOT_ASKED if host else _NOT_ASKED) if rows else None,
+        unfinished=tuple(_unfinished(region, one) for region, one in work),
+    )
+
+
+def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
+    return UnfinishedRow(
+        about=work.about,
+        state=work.state,
+        severity=work.severity,
+        context=region.context or None,
+        region=region.name,
+        says=work.says,
+        since=work.since,
+        way_out=work.fix or None,
+    )
+
+
+def _summary(counts: Mapping[str, int], clusters: int, unread: int) -> str:
+    """`1 critical, 2 unknown on 3 clusters`, or that there are no problems."""
+    bad = (StatusSeverity.CRITICAL, StatusSeverity.WARNING, StatusSeverity.UNKNOWN, StatusSeverity.PENDING)
+    told = [f"{counts[severity]} {severity}" for severity in bad if counts[severity]]
+    told += [f"{counted(unread, 'region')} not read"] if unread else []
+    return f"{', '.join(told) or 'no problems'} on {counted(clusters, 'cluster')}"
+
+
+def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
+    cluster = status.cluster
+    return ClusterStatusRow(
+        cluster_id=cluster.cluster_id,
+        name=cluster.tags.get("Name"),
+        context=region.context or None,
+        region=cluster.region,
+        state=cluster.state,
+        hsms_active=len(cluster.active_hsms),
+        hsms_total=len(cluster.hsms),
+        zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
+        severity=status.severity,
+        why=status.findings[0].says,
+        findings=tuple(map(_finding, status.findings)),
+    )
+
+
+def _finding(each: StatusFinding) -> StatusFindingRow:
+    return StatusFindingRow(
+        topic=each.topic,
+        about=each.about or None,
+        severity=each.severity,
+        brief=each.brief,
+        says=each.says,
+        grade=each.grade,
+        at=each.at,
+        way_out=each.fix or None,
+    )
+
+
+def _finding_symbol(row: StatusFindingRow) -> Mark:
+    """Symbol of a finding: by its severity or, if it is ok, by its grade."""
+    return _MARKS.get(row.severity) or GRADES[row.grade or Grade.INFERRED]
+
+
+def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
+    sign = _MARKS.get(shown.severity, Mark.REPORTED)
+    yield f"{sign.glyph} {shown.says}"
+    if shown.clusters:
+        yield ""
+        yield from _clusters(shown.clusters, page)
+    told = [
+        (row, each)
+        for row in shown.clusters
+        for each in row.findings
+        if page.wide or each.severity != StatusSeverity.OK or each.about == LAST_CHECK
+    ]
+    if told:
+        yield ""
+        yield from _findings(told, page, alone=len(shown.clusters) == 1)
+    if shown.unfinished:
+        yield ""
+    for work in shown.unfinished:
+        yield f"{_MARKS[work.severity].glyph} {work.says}" + (
+            f", {age(page.now, work.since)} ago" if work.since else ""
+        )
+    for place in shown.unread:
+        yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {place.place}: {place.why}"
+    yield from dict.fromkeys(f"next: {each.way_out}" for _, each in told if each.way_out)
+    yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
+    if shown.not_asked:
+        yield shown.not_asked
+
+
+def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
+    columns: tuple[Column[ClusterStatusRow], ...] = (
+        Column(title="", cell=lambda row: _cluster_symbol(row).glyph),
+        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
+        Column(title="NAME", cell=lambda row: row.name or ""),
+        Column(title="CONTEXT", cell=lambda row: row.context or ""),
+        Column(title="REGION", cell=lambda row: row.region, wide=len({row.region for row in rows}) < 2),
+        Column(title="STATE", cell=lambda row: row.state.upper()),
+        Column(title="HSMS", cell=_hsms),
+        *(Column(title=topic.upper(), cell=_cell(topic)) for topic in _TOPIC_COLUMNS),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+_TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
+
+
+def _hsms(row: ClusterStatusRow) -> str:
+    """Active and all HSMs, then active HSMs per zone by the zone's last letter: `3/3 a1 b1 c1`."""
+    zones = [f"{zone[-1:]}{count}" for zone, count in row.zones.items()]
+    return " ".join([f"{row.hsms_active}/{row.hsms_total}", *zones])
+
+
+def _cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
+    """Cell with the worst finding about a topic, in a few words."""
+
+    def cell(row: ClusterStatusRow) -> str:
+        found = next((each for each in row.findings if each.topic == topic), None)
+        if found is None:
+            return "–"
+        if topic in (StatusTopic.REACH, StatusTopic.KMS) and found.severity == StatusSeverity.OK:
+            return _finding_symbol(found).glyph
+        return f"{_finding_symbol(found).glyph} {found.brief}"
+
+    return cell
+
+
+def _cluster_symbol(row: ClusterStatusRow) -> Mark:
+    return _MARKS.get(row.severity, Mark.REPORTED)
+
+
+def _findings(told: Sequence[tuple[ClusterStatusRow, StatusFindingRow]], page: Page, *, alone: bool) -> list[str]:
+    columns: tuple[Column[tuple[ClusterStatusRow, StatusFindingRow]], ...] = (
+        Column(title="", cell=lambda pair: _finding_symbol(pair[1]).glyph),
+        Column(title="CLUSTER", cell=lambda pair: "" if alone else pair[0].cluster_id, shrinks=True),
+        Column(title="TOPIC", cell=lambda pair: pair[1].topic),
+        Column(title="GRADE", cell=lambda pair: pair[1].grade or "–"),
+        Column(title="AGE", cell=lambda pair: age(page.now, pair[1].at) if pair[1].at else "", right=True),
+        Column(title="WHY", cell=lambda pair: pair[1].says),
+    )
+    return table(columns, told, wide=page.wide, width=page.width)
+
+
+def check(shown: StatusShown) -> Check:
+    """Result for monitoring; only critical comes before unknown."""
+    problems = [
+        f"{row.name or row.cluster_id}: {each.says}"
+        for row in shown.clusters
+        for each in row.findings
+        if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING) and each.brief != UNFINISHED
+    ]
+    problems += [f"{place.place}: {place.why}" for place in shown.unread]
+    on_clusters = [
+        f"{row.name or row.cluster_id}: {_with_command(each)}"
+        for row in shown.clusters
+        for each in row.findings
+        if each.brief == UNFINISHED
+    ]
+    named = [*problems[:_MAX_NAMED], *on_clusters, *map(_work_says, shown.unfinished)]
+    more = f"; and {len(problems) - _MAX_NAMED} more" if len(problems) > _MAX_NAMED else ""
+    figures = {
+        "clusters": len(shown.clusters),
+        "hsms_active": sum(row.hsms_active for row in shown.clusters),
+        "hsms": sum(row.hsms_total for row in shown.clusters),
+        **{severity: shown.counts[severity] for severity in ("critical", "warning", "unknown")},
+    }
+    return Check(
+        level=_LEVELS[shown.severity],
+        says=": ".join([shown.says, *(["; ".join(named) + more] if named else [])])
+        + (f" ({shown.not_asked})" if shown.not_asked else ""),
+        figures=figures,
+        cases=[_case(row, each) for row in shown.clusters for each in row.findings]
+        + [_work_case(work) for work in shown.unfinished]
+        + [Case(labels={"place": each.place}, level=Level.UNKNOWN, says=each.why) for each in shown.unread],
+    )
+
+
+def _case(row: ClusterStatusRow, each: StatusFindingRow) -> Case:
+    labels = {"cluster": row.cluster_id, "region": row.region, "topic": each.topic, "about": each.about or ""}
+    labels |= {"context": row.context} if row.context else {}
+    return Case(labels=labels, level=_LEVELS[each.severity], says=_with_command(each))
+
+
+def _with_command(each: StatusFindingRow) -> str:
+    return f"{each.says}: {each.way_out}" if each.brief == UNFINISHED else each.says
+
+
+def _work_says(work: UnfinishedRow) -> str:
+    return f"{work.says}: {work.way_out}" if work.way_out else work.says
+
+
+def _work_case(work: UnfinishedRow) -> Case:
+    labels = {"cluster": "", "region": work.region, "topic": str(StatusTopic.OPERATION), "about": work.about}
+    labels |= {"context": work.context} if work.context else {}
+    return Case(labels=labels, level=_LEVELS[work.severity], says=_work_says(work))
+
+
+VIEW: View[StatusShown] = View(
+    schema="status@1",
+    document=StatusShown,
+    lines=_lines,
+    names=lambda shown: [row.cluster_id for row in shown.clusters if row.severity != StatusSeverity.OK],
+    items=lambda shown: shown.clusters,
+    check=check,
+)
+
 
 HOST = click.option("--host", is_flag=True, help="Also read users, quorum and trust anchors through a client host.")
 
@@ -28,15 +379,13 @@ HOST = click.option("--host", is_flag=True, help="Also read users, quorum and tr
     'hsmctl -c prod status -o json --query "clusters[*].[severity,cluster_id,why]"',
     checks=True,
 )
-@click.argument("clusters", nargs=-1, metavar="[CLUSTER]...")
+@click.argument("clusters", type=Completed("cluster"), nargs=-1, metavar="[CLUSTER]...")
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
 @HOST
 @click.option("--no-reach", is_flag=True, help="Do not check whether clients reach the HSMs.")
 @click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
-@click.option("--contexts", metavar="C1,C2", help="Contexts to check.")
-@click.option(
-    "--deadline", type=Seconds(), default="20s", show_default=True, help="Time limit; what is missing then is unknown."
-)
+@click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="Contexts to check.")
+@timeout_option("20s", "Time limit; what is missing then is unknown.")
 def noun(
     session: Session,
     clusters: tuple[str, ...],
@@ -56,7 +405,7 @@ def noun(
 
     Exit code 1: something is critical or a warning. 6: something is unknown. 3 or 4: nothing could be read.
     """
-    left = max(1.0, deadline - session.lived())
+    left = max(1.0, deadline - session.age())
     options = StatusOptions(
         ids=clusters, oldest_backup=timedelta(seconds=max_age), host=host, reach=not no_reach, seconds=left
     )
@@ -65,7 +414,7 @@ def noun(
     except UsageError:
         _say_unfinished(session, left)
         raise
-    surveyed = read_regions(readers, session.unbound.clock, left + _GRACE)
+    surveyed = read_regions(readers, session.without_context.clock, left + _GRACE)
     shown = document(surveyed, host=host)
     names = dict.fromkeys(each.region.name for each in surveyed)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
@@ -74,7 +423,7 @@ def noun(
 def _say_unfinished(session: Session, seconds: float) -> None:
     """Name the operations on tokens and hosts in a context without AWS."""
     with suppress(HsmctlError):
-        for each in session.hsmctl.unfinished.read(seconds):
+        for each in session.connection.use(UnfinishedWorkFinder).read(seconds):
             if each.state is WorkState.INTERRUPTED:
                 session.out.say(f"{each.says}: {each.fix}")
 
@@ -90,16 +439,22 @@ def regions_of(
 
     Without `clusters` only the unfinished work is read that the probe of no cluster shows.
     """
-    facades = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.hsmctl}
+    connections = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.connection}
     wanted = split_names(regions)
     places = []
-    for name, facade in facades.items():
-        for region in facade.aws.regions() if wanted == [ALL] else wanted or [""]:
-            there = session.in_region(facade, region) if region else facade
-            service = there.status  # made here, not in the worker thread
+    for name, connection in connections.items():
+        for region in connection.aws.regions() if wanted == [ALL] else wanted or [""]:
+            there = session.in_region(connection, region) if region else connection
+            service = there.use(StatusChecks)  # made here, not in the worker thread
             flags = [*(("--context", name) if name else ()), *(("--region", region) if region else ())]
-            look, unfinished = partial(service.look, options), partial(service.unfinished.read, options.seconds)
+            look, unfinished = (
+                partial(service.look, options),
+                partial(service.use(UnfinishedWorkFinder).read, options.seconds),
+            )
             if not clusters:
-                look, unfinished = partial(tuple, ()), partial(service.unfinished.beside_probes, options.seconds)
+                look, unfinished = (
+                    partial(tuple, ()),
+                    partial(service.use(UnfinishedWorkFinder).beside_probes, options.seconds),
+                )
             places.append(RegionReader(name, service.plane.region, look, unfinished, shlex.join(flags)))
     return places

@@ -13,7 +13,8 @@ import click
 from hsmctl.base.errors import UsageError
 from hsmctl.base.output_files import FileKind, check_outputs, write_output
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 
 _FILE = Path("/var/lib/prometheus/node-exporter/hsmctl.prom")

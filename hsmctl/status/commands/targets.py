@@ -12,15 +12,15 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import indented
+from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.commands.monitoring_files import OUT, show_file
-from hsmctl.status.pacing import Pacing, RequestQuota
 from hsmctl.status.probes import Probes
-from hsmctl.status.region_collector import RegionCollector
+from hsmctl.status.region_collector import Pacing, RegionCollector, RequestQuota
 from hsmctl.status.rules.targets import BATCH
-from hsmctl.status.status import StatusOptions
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 if TYPE_CHECKING:
     from hsmctl.base.settings import Settings
@@ -31,7 +31,7 @@ RATE = 10
 _BACKUP_PAGES = 4
 """Requests for the backups of each cluster that must fit into the time limit of a batch."""
 REGIONS = click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
-CONTEXTS = click.option("--contexts", metavar="C1,C2", help="Contexts to check.")
+CONTEXTS = click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="Contexts to check.")
 EXPORTERS = click.option(
     "--exporters", metavar="HOST:PORT,…", help="All exporters that share the clusters, as Prometheus reaches them."
 )
@@ -46,7 +46,7 @@ EXPORTERS = click.option(
 @CONTEXTS
 @EXPORTERS
 @OUT
-@click.option("--deadline", type=Seconds(), default="60s", show_default=True, help="Time limit.")
+@timeout_option("60s")
 def print_targets(
     session: Session,
     regions: str | None,
@@ -62,7 +62,7 @@ def print_targets(
     """
     places, options = places_of(session, regions, contexts), StatusOptions(seconds=deadline)
     with closing(probes_of(session, places, options, exporters, every=deadline, rate=RATE)) as probes:
-        targets = probes.targets(ADDRESS, max(1.0, deadline - session.lived()))
+        targets = probes.targets(ADDRESS, max(1.0, deadline - session.age()))
     failed = [each.labels["instance"] for each in targets if "__param_cluster" not in each.labels]
     for name in failed:
         session.out.say(f"{name} could not be listed")
@@ -74,9 +74,9 @@ def places_of(session: Session, regions: str | None, contexts: str | None) -> li
     """The settings of each context in each region: those named, all, or the context's own."""
     wanted, names = [*dict.fromkeys(split_names(regions))], dict.fromkeys(split_names(contexts))
     return [
-        session.in_region(facade, region).settings
-        for facade in (map(session.elsewhere, names) if names else [session.hsmctl])
-        for region in (facade.aws.regions() if wanted == [ALL] else wanted or [facade.aws.plane.region])
+        session.in_region(connection, region).settings
+        for connection in (map(session.elsewhere, names) if names else [session.connection])
+        for region in (connection.aws.regions() if wanted == [ALL] else wanted or [connection.aws.plane.region])
     ]
 
 
@@ -90,7 +90,7 @@ def probes_of(
     rate: float,
 ) -> Probes:
     """Probes of these places; `rate` counts for all exporters together."""
-    clock, addresses = session.unbound.clock, exporter_addresses(exporters)
+    clock, addresses = session.without_context.clock, exporter_addresses(exporters)
     share = rate / max(1, len(addresses))
     pacing, regions = Pacing(clock, share), []
     batch = max(1, min(BATCH, round(share * options.seconds / _BACKUP_PAGES)))
@@ -117,11 +117,11 @@ def exporter_addresses(text: str | None) -> tuple[str, ...]:
 
 
 def _paced_reader(session: Session, place: Settings, options: StatusOptions, pacing: Pacing) -> BatchReader:
-    facade, context = session.connected(place), place.context
-    reader = BatchReader(facade.status, options)
+    connection, context = session.connected(place), place.context
+    reader = BatchReader(connection.use(StatusChecks), options)
 
     def wait(service: str) -> None:
         pacing.wait(RequestQuota(context.account_id or reader.account, context.region or "", service))
 
-    facade.aws.before_request = wait
+    connection.aws.before_request = wait
     return reader

@@ -12,13 +12,15 @@ from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, shortened
+from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.time_option import TimeOption
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import TimeOption
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.rules.event_groups import EventGroup, folded, where
 from hsmctl.status.rules.timeline import Importance, SourceRead, Timeline, TimelineEvent
+from hsmctl.status.timeline import Timelines
 
 _MARKS = {Importance.ALARM: Mark.ATTENTION, Importance.CHANGE: Mark.REPORTED, Importance.SESSION: Mark.UNPROVEN}
 _MAX_NAME = 17
@@ -84,12 +86,12 @@ class TimelineShown:
     "hsmctl -c prod timeline cluster-a2b3c4d5e6f --since 2026-11-28T02:00 --until 2026-11-28T02:20",
     "hsmctl -c prod timeline cluster-a2b3c4d5e6f --since 7d --alarms -o json",
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--since", type=TimeOption(), default="24h", show_default=True, help="Start: a time, or how long ago.")
 @click.option("--until", type=TimeOption(), help="End: a time, or how long ago. Default: now.")
 @click.option("--sessions", is_flag=True, help="Include logins and logouts.")
 @click.option("--alarms", is_flag=True, help="Show only deletions, opened access and failures.")
-@click.option("--deadline", type=Seconds(), default="30s", show_default=True, help="Time limit.")
+@timeout_option("30s")
 def noun(
     session: Session,
     cluster: str | None,
@@ -107,22 +109,22 @@ def noun(
     Times are UTC. CloudTrail is up to 15 minutes late. AWS does not log the use of keys. For a deleted cluster, give
     its id.
     """
-    facade = session.hsmctl
-    now = facade.clock.now()
+    connection = session.connection
+    now = connection.clock.now()
     begin, end = since.at(now), until.at(now) if until else now
     if begin >= end:
         raise UsageError("--since", f"{instant(begin)} is not before {instant(end)}", "--since 24h")
-    give_up = facade.clock.monotonic() + deadline
-    name = within(lambda: _cluster_id(session, cluster), "AWS", clock=facade.clock, deadline=give_up)
-    found = facade.timeline.collect(name, begin, end, give_up - facade.clock.monotonic())
+    give_up = connection.clock.monotonic() + deadline
+    name = within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up)
+    found = connection.use(Timelines).collect(name, begin, end, give_up - connection.clock.monotonic())
     shown = _shown(found, sessions=sessions, alarms=alarms)
-    return session.show(VIEW, shown, region=facade.aws.plane.region, code=_exit_code(found))
+    return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(found))
 
 
 def _cluster_id(session: Session, cluster: str | None) -> str:
     """The cluster id, after a check that the account is the right one."""
     session.check_account(cluster)
-    return cluster or session.hsmctl.cluster.only(None).cluster_id
+    return cluster or session.connection.account.only(None).cluster_id
 
 
 def _exit_code(found: Timeline) -> ExitCode:

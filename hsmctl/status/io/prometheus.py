@@ -24,11 +24,14 @@ class PrometheusExporter:
     def serve(
         self, address: str, port: int, read: Callable[[], Sequence[MetricFamily]], probes: Probes | None = None
     ) -> Iterator[tuple[str, int]]:
-        """Serve metrics until the context ends; yields the address and port."""
+        """Serve metrics until the context ends; each scrape gets what `read` returns. Yields the address and port.
+
+        Raises:
+            Conflict: the address is in use, or this machine does not have it.
+        """
         from prometheus_client import make_wsgi_app
 
-        from hsmctl.status.io.metrics_server import metrics_server
-        from hsmctl.status.io.probe_pages import ProbePages
+        from hsmctl.status.io.metrics_server import ProbePages, metrics_server
 
         own = make_wsgi_app(_registry(read))
         try:
@@ -41,7 +44,11 @@ class PrometheusExporter:
             yield str(server.server_address[0]), server.server_port
 
     def write(self, path: Path, families: Sequence[MetricFamily]) -> int:
-        """Write the file in one step, never half of it; returns the number of series."""
+        """Write a file that everyone can read, in one step; returns the number of series.
+
+        Raises:
+            UsageError: the file cannot be written.
+        """
         write_output(path, METRICS_FILE, _exposition(families))
         return sum(len(family.samples) for family in families)
 

@@ -39,7 +39,7 @@ def of_state(cluster: Cluster) -> Iterator[StatusFinding]:
             severity=StatusSeverity.CRITICAL,
             brief="not activated",
             says="initialized but not activated: anyone who can reach an HSM can take control of it",
-            way_out=f"hsmctl cluster activate {cluster.cluster_id}",
+            fix=f"hsmctl cluster activate {cluster.cluster_id}",
         )
     elif cluster.state is ClusterState.DEGRADED:
         says = f"the cluster is degraded{why}"
@@ -96,7 +96,7 @@ def of_zones(cluster: Cluster) -> Iterator[StatusFinding]:
             severity=StatusSeverity.WARNING,
             brief="one zone only",
             says=says,
-            way_out=f"hsmctl cluster scale {cluster.cluster_id} --per-az 1",
+            fix=f"hsmctl cluster scale {cluster.cluster_id} --per-az 1",
         )
 
 
@@ -109,7 +109,7 @@ def of_type(cluster: Cluster, now: datetime) -> Iterator[StatusFinding]:
             severity=StatusSeverity.CRITICAL if over else StatusSeverity.WARNING,
             brief="hsm1",
             says=f"hsm1.medium is {'out of support since' if over else 'supported until'} {HSM1_ENDS:%Y-%m-%d}",
-            way_out=f"hsmctl cluster modify {cluster.cluster_id} --type hsm2m.medium",
+            fix=f"hsmctl cluster modify {cluster.cluster_id} --type hsm2m.medium",
         )
     if cluster.rollback_until is not None and now < cluster.rollback_until:
         moved = sum(hsm.hsm_type != HSM1 for hsm in cluster.hsms)

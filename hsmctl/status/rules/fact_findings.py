@@ -6,17 +6,19 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster
-from hsmctl.aws.key_store_errors import KEY_STORE_ERRORS
-from hsmctl.aws.metric_values import KeyStore, Samples
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.text_format import shell_word
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
-from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts
+from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
+from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, CoverageFinding, EvidenceKind
 from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity as Coverage
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.known_problems import RECENT, seen_in
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)
@@ -72,7 +74,7 @@ def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Stat
             brief=store.state,
             says=f"key store {store.name} is {store.state}{cause}",
             about=store.name,
-            way_out=f"hsmctl kms store repair {store.store_id}" if store.state == "failed" else "",
+            fix=f"hsmctl kms store repair {store.store_id}" if store.state == "failed" else "",
         )
     zones = {hsm.zone for hsm in cluster.active_hsms}
     if linked and len(zones) < 2:
@@ -98,7 +100,7 @@ def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Itera
         case Freshness.FRESH:
             severity, brief, says = StatusSeverity.OK, age(found.age), f"the newest backup is {age(found.age)} old"
     at = found.newest.created if found.newest else None
-    way_out = "" if severity is StatusSeverity.OK else f"hsmctl backup list {facts.cluster.cluster_id}"
+    fix = "" if severity is StatusSeverity.OK else f"hsmctl backup list {facts.cluster.cluster_id}"
     figure = found.age.total_seconds() if found.age else None
     yield StatusFinding(
         topic=StatusTopic.BACKUP,
@@ -106,7 +108,7 @@ def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Itera
         brief=brief,
         says=says,
         at=at,
-        way_out=way_out,
+        fix=fix,
         figure=figure,
         time=at,
     )
@@ -152,7 +154,7 @@ def of_reach(reach: ClientReach) -> Iterator[StatusFinding]:
     }
     for client, verdict in reach.verdicts.items():
         severity = severities.get(verdict, StatusSeverity.UNKNOWN)
-        way_out = "" if severity is StatusSeverity.OK else f"hsmctl net explain --client {shell_word(client)}"
+        fix = "" if severity is StatusSeverity.OK else f"hsmctl net explain --client {shell_word(client)}"
         cause = reach.causes.get(client)
         why = f": {cause.sentence.removesuffix('.')} ({cause.code})" if cause else ""
         yield StatusFinding(
@@ -163,7 +165,7 @@ def of_reach(reach: ClientReach) -> Iterator[StatusFinding]:
             cause=cause.code if cause else "",
             about=client,
             grade=Grade.INFERRED,
-            way_out=way_out,
+            fix=fix,
         )
 
 
@@ -220,7 +222,7 @@ def of_hold(hold: Hold | None) -> Iterator[StatusFinding]:
             brief="held",
             says=says,
             at=hold.set_at,
-            way_out=f"hsmctl sync hold release {shell_word(hold.cluster_id)} --reason REASON",
+            fix=f"hsmctl sync hold release {shell_word(hold.cluster_id)} --reason REASON",
         )
 
 
@@ -233,7 +235,7 @@ def of_operations(names: Sequence[str]) -> Iterator[StatusFinding]:
             brief=UNFINISHED,
             says=f"operation {name} was interrupted and is still open",
             about=name,
-            way_out=f"hsmctl operation resume {name}",
+            fix=f"hsmctl operation resume {name}",
         )
 
 
@@ -258,7 +260,7 @@ def of_coverage(cluster: Cluster, report: CoverageReport) -> Iterator[StatusFind
             says=each.sentence,
             about=each.name,
             grade=each.grade,
-            way_out=each.repair,
+            fix=each.repair,
         )
     yield from _of_counts(cluster, report.evidence)
 
@@ -288,3 +290,60 @@ def _of_counts(cluster: Cluster, evidence: ClusterEvidence) -> Iterator[StatusFi
                 grade=Grade.INFERRED,
                 figure=held,
             )
+
+
+LAST_CHECK = "sync check"
+"""What the finding about the last sync check is about."""
+_TOPICS = {USERS: StatusTopic.USERS, POLICIES: StatusTopic.USERS, KEYS: StatusTopic.KEYS}
+
+
+def of_last_check(last: LastCheck | None) -> Iterator[StatusFinding]:
+    """Result of the last sync check, with its age."""
+    if last is None:
+        return
+    says = f"last sync check: {last.says}"
+    severity = StatusSeverity.OK if last.well else StatusSeverity.CRITICAL
+    if last.verdict in ("incomplete", "unknown"):
+        severity = StatusSeverity.UNKNOWN
+    yield StatusFinding(
+        topic=StatusTopic.KEYS,
+        severity=severity,
+        brief=last.verdict,
+        says=says,
+        about=LAST_CHECK,
+        at=last.at,
+        time=last.at,
+        fix="" if last.well else "hsmctl sync check",
+    )
+
+
+def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterator[StatusFinding]:
+    """Each recent problem with its age, unless its subject was seen just now or the last sync check names it."""
+    seen = seen_in(facts.coverage.value) if isinstance(facts.coverage, Ok) else {}
+    last = facts.last_check.value if isinstance(facts.last_check, Ok) else None
+    for each in problems:
+        named = last is not None and not last.well and last.says.endswith(each.says)
+        if facts.at - each.at <= RECENT and each.subject not in seen and not named:
+            yield StatusFinding(
+                topic=_TOPICS.get(each.subject, StatusTopic.REACH),
+                severity=StatusSeverity.CRITICAL,
+                brief="found earlier",
+                says=f"found {age(facts.at - min(each.at, facts.at))} ago: {each.says}",
+                about=each.subject,
+                at=each.at,
+                fix=each.command,
+            )
+
+
+def of_journal_losses(losses: Sequence[str]) -> Iterator[StatusFinding]:
+    """With a damaged journal it is unknown whether an operation is open."""
+    for says in losses:
+        yield StatusFinding(
+            topic=StatusTopic.OPERATION,
+            severity=StatusSeverity.UNKNOWN,
+            grade=None,
+            brief="unknown",
+            says=says,
+            about="journal",
+            fix="hsmctl doctor",
+        )

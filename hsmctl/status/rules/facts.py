@@ -8,11 +8,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster
-from hsmctl.aws.metric_values import KeyStore, Samples
+from hsmctl.aws.key_store import KeyStore
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Outcome
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
+from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.known_problems import KnownProblem
 
 if TYPE_CHECKING:
     from hsmctl.net.rules.finding import NetFinding

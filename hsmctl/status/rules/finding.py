@@ -54,7 +54,7 @@ class StatusFinding:
     """How it is known; None if the finding is that something is unknown."""
     at: datetime | None = None
     """Time of the data, if it is not current."""
-    way_out: str = ""
+    fix: str = ""
     cause: str = ""
     """A code for the cause, such as CROSS_ACCOUNT_OPAQUE."""
     time: datetime | None = None

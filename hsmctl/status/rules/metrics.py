@@ -178,7 +178,7 @@ def _unfinished(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, 
         for each in (finding for status in place.statuses for finding in status.findings):
             if each.topic is StatusTopic.OPERATION and each.brief == UNFINISHED:
                 state = str(WorkState.INTERRUPTED)
-                yield {**place.labels, "about": each.about, "state": state, "command": each.way_out}, 1
+                yield {**place.labels, "about": each.about, "state": state, "command": each.fix}, 1
 
 
 def _causes(places: Iterable[RegionMetrics]) -> Iterator[tuple[Mapping[str, str], float]]:

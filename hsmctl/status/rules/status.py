@@ -16,8 +16,8 @@ from typing import TypeVar
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state, of_type, of_zones
-from hsmctl.status.rules.earlier_findings import of_journal_losses, of_known_problems, of_last_check
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
@@ -25,14 +25,16 @@ from hsmctl.status.rules.fact_findings import (
     of_coverage,
     of_health,
     of_hold,
+    of_journal_losses,
     of_key_stores,
+    of_known_problems,
+    of_last_check,
     of_operations,
     of_reach,
     of_sessions,
 )
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.known_problems import KEYS, POLICIES, USERS
 
 T = TypeVar("T")
 
@@ -133,7 +135,7 @@ def _findings_from(
             brief="unknown",
             says=f"{about}: {error}",
             about=about,
-            way_out=error.hint,
+            fix=error.hint,
         )
 
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from decimal import Decimal
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import clipped, counted, shell_word
-from hsmctl.change.rules.left_behind import drill_of, hsm_cost
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.iam_policy import DRILL_TAG
+from hsmctl.status.rules.drill_leftovers import drill_of
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 
@@ -101,3 +102,8 @@ def once_each(work: Iterable[UnfinishedWork], seen: set[str]) -> tuple[Unfinishe
     new = tuple(each for each in work if each.state is WorkState.UNKNOWN or each.about not in seen)
     seen.update(each.about for each in new)
     return new
+
+
+def hsm_cost(price: Decimal | None) -> str:
+    """What one HSM costs."""
+    return "billed by the hour" if price is None else f"{price:.2f} USD per hour"

@@ -11,11 +11,12 @@ from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.sync.canary import MAX_KEYS, Canary, CanaryRun
+from hsmctl.sync.canary import MAX_KEYS, Canaries, Canary, CanaryRun
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,15 +33,9 @@ class SyncCanary:
 
 
 @verb("canary", "hsmctl --lab sync canary", "hsmctl --lab sync canary --count 3 -o nagios", checks=True)
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--count", type=click.IntRange(1, MAX_KEYS), default=1, show_default=True, help="Number of test keys.")
-@click.option(
-    "--deadline",
-    type=Seconds(),
-    default="30s",
-    show_default=True,
-    help="Time limit for each key; destroying it has 30s more.",
-)
+@timeout_option("30s", "Time limit for each key; destroying it has 30s more.")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def canary_sync(session: Session, cluster: str | None, count: int, deadline: float, break_glass: str) -> int:
     """Create a test key, wait until every HSM has it, and destroy it.
@@ -48,13 +43,13 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
     Outside the lab this needs `canary = true` in the context and a crypto user without other keys. If a run is
     interrupted, the next run destroys its keys.
     """
-    facade = session.hsmctl
-    facade.break_glass = break_glass
-    facade.check_may_write()
-    if facade.context.kind is not ContextKind.LAB and not facade.context.canary:
+    connection = session.connection
+    connection.break_glass = break_glass
+    connection.check_may_write()
+    if connection.context.kind is not ContextKind.LAB and not connection.context.canary:
         raise Denied("sync canary", "the context does not allow test keys", "set canary = true in the context")
     session.check_account(cluster)
-    found = facade.canary.fly(session.replicas(cluster), count=count, seconds=deadline)
+    found = connection.use(Canaries).fly(session.replicas(cluster), count=count, seconds=deadline)
     answer = _document(found)
     return session.show(CANARY, answer, code=answer.exit)
 

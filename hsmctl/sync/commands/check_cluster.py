@@ -15,6 +15,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict, words
 
@@ -98,7 +99,7 @@ def levels(session: Session, wanted: EvidenceOptions) -> frozenset[EvidenceLevel
     Raises:
         UsageError: the options do not fit together.
     """
-    context = session.hsmctl.context
+    context = session.connection.context
     if wanted.via == LAB_NODE and context.kind is not ContextKind.LAB:
         raise UsageError("--via lab-node", "only the HSMs of a lab can be read one by one", "--via login")
     if wanted.via in tuple(EvidenceLevel):
@@ -128,24 +129,24 @@ def check_evidence(
     Raises:
         Unreachable: no answer within the time limit.
     """
-    facade = session.hsmctl
+    connection = session.connection
 
     def find() -> Cluster:
         session.check_account(cluster)
-        return facade.cluster.only(cluster)
+        return connection.account.only(cluster)
 
     if seconds is None:
         with ended_after(_MOST_SECONDS):
             found = find()
-            report = facade.evidence.check_and_record(found, asked, wanted.client)
+            report = connection.use(ClusterChecks).check_and_record(found, asked, wanted.client)
     else:
-        until = facade.clock.monotonic() + seconds - session.lived()
-        found = within(find, "the cluster", clock=facade.clock, deadline=until)
-        report = facade.evidence.check_and_record(found, asked, wanted.client, until)
+        until = connection.clock.monotonic() + seconds - session.age()
+        found = within(find, "the cluster", clock=connection.clock, deadline=until)
+        report = connection.use(ClusterChecks).check_and_record(found, asked, wanted.client, until)
     code = report.exit_code
     if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
-    return session.show(COVERAGE, _document(report, asked, facade.aws.requests), region=found.region, code=code)
+    return session.show(COVERAGE, _document(report, asked, connection.aws.requests), region=found.region, code=code)
 
 
 def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], requests: int) -> Coverage:

@@ -8,20 +8,23 @@ from dataclasses import dataclass
 import click
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
-from hsmctl.base.ports import Clock
 from hsmctl.base.text_format import brief, counted
+from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.cluster_settings import ClusterSettings, ComparedSetting, compare_settings, settings_of
-from hsmctl.sync.rules.compared_key import Cell, ComparedKey
+from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.difference import Difference, compare_sides, grade
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
@@ -93,9 +96,9 @@ class SyncDiff:
     "hsmctl --lab sync diff hsm-a2b3c4d5e6f hsm-b2b3c4d5e6f",
     "hsmctl -c prod sync diff frankfurt dublin -o json",
 )
-@click.argument("first")
-@click.argument("second")
-@click.option("--deadline", type=Seconds(), default="10s", show_default=True, help="Time limit.")
+@click.argument("first", type=Completed("replica"))
+@click.argument("second", type=Completed("replica"))
+@timeout_option("10s")
 def diff_sync(session: Session, first: str, second: str, deadline: float) -> int:
     """Compare the keys of two replicas, tokens or clusters.
 
@@ -103,7 +106,7 @@ def diff_sync(session: Session, first: str, second: str, deadline: float) -> int
     anchors (from a client host). If something cannot be read, it is unknown and the result is incomplete.
     """
     names = (session.place(first), session.place(second))
-    report = checked(session, None, names, deadline, spent=session.lived())
+    report = checked(session, None, names, deadline, spent=session.age())
     sides = tuple([each for each in report.readings if _of_side(each, name)] for name in names)
     found = compare_sides(names, (sides[0], sides[1]))
     known, warnings = _facts(session, sides, deadline)
@@ -113,12 +116,12 @@ def diff_sync(session: Session, first: str, second: str, deadline: float) -> int
 
 def _of_side(reading: Reading, name: str) -> bool:
     replica = reading.replica
-    return name in (replica.name, replica.realm) or ("=" in name and replica.name == name.partition("=")[0])
+    return name in (replica.name, replica.cluster_id) or ("=" in name and replica.name == name.partition("=")[0])
 
 
 def _cluster(side: Sequence[Reading]) -> str:
     """The id of the cluster that this side is; empty if it is one HSM or another token."""
-    realms = {each.replica.realm for each in side}
+    realms = {each.replica.cluster_id for each in side}
     alone = len(side) == 1 and side[0].replica.name.startswith("hsm-")
     return realms.pop() if len(realms) == 1 and not alone else ""
 
@@ -130,9 +133,9 @@ def _facts(
     first, second = map(_cluster, sides)
     if not (first and second):
         return (), ()
-    facade = session.hsmctl
-    ask = facade.cluster.show, facade.evidence.policies
-    return compared((first, second), *ask, clock=facade.clock, seconds=seconds)
+    connection = session.connection
+    ask = connection.account.cluster, connection.use(ClusterChecks).policies
+    return compared((first, second), *ask, clock=connection.clock, seconds=seconds)
 
 
 def compared(

@@ -14,9 +14,9 @@ from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.comparison import Report
@@ -42,7 +42,7 @@ class SyncEvidence:
     "hsmctl -c prod sync evidence cluster-a2b3c4d5e6f --out case-1234.json",
     "hsmctl --lab sync evidence --out bundle.json --with-names",
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--out",
     "--file",
@@ -53,14 +53,14 @@ class SyncEvidence:
     help="File to write. It must not exist.",
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
-@click.option("--deadline", type=Seconds(), default="10s", show_default=True, help="Time limit.")
+@timeout_option("10s")
 def evidence_sync(session: Session, cluster: str | None, file: Path, deadline: float, *, with_names: bool) -> int:
     """Write a file for AWS Support: which keys differ on which HSM, the state of the cluster, and earlier checks.
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
-    clusters = _clusters(session, (deadline - session.lived()) / 2)  # first, because a frozen HSM uses all the time
-    report = checked(session, cluster, (), deadline, spent=session.lived())
+    clusters = _clusters(session, (deadline - session.age()) / 2)  # first, because a frozen HSM uses all the time
+    report = checked(session, cluster, (), deadline, spent=session.age())
     found = write(file.absolute(), report, _made(session, cluster, report, clusters), names=with_names)
     written = SyncEvidence(
         file=str(file), sha256=found.sha256, verdict=report.verdict, keys=found.keys, names=with_names
@@ -70,25 +70,25 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, deadline: f
 
 def _made(session: Session, cluster: str | None, report: Report, clusters: Sequence[Cluster]) -> EvidenceFacts:
     """The facts that the file contains besides the report."""
-    facade = session.hsmctl
-    now = facade.clock.now()
-    realms = {reading.replica.realm for reading in report.readings} | ({cluster} if cluster else set())
+    connection = session.connection
+    now = connection.clock.now()
+    realms = {reading.replica.cluster_id for reading in report.readings} | ({cluster} if cluster else set())
     return EvidenceFacts(
         at=now,
-        environment=facade.context.kind,
-        region=facade.context.region or "",
+        environment=connection.context.kind,
+        region=connection.context.region or "",
         clusters=tuple(each for each in clusters if each.cluster_id in realms),
-        history=facade.history.checks(None, now - HISTORY),
+        history=connection.history.checks(None, now - HISTORY),
     )
 
 
 def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
     """The clusters as AWS describes them; none if AWS cannot be asked."""
-    if session.hsmctl.context.kind is not ContextKind.LAB and session.hsmctl.context.account_id is None:
+    if session.connection.context.kind is not ContextKind.LAB and session.connection.context.account_id is None:
         return ()
-    clock = session.hsmctl.clock
+    clock = session.connection.clock
     try:
-        return within(session.hsmctl.cluster.list, "AWS", clock=clock, deadline=clock.monotonic() + seconds)
+        return within(session.connection.account.clusters, "AWS", clock=clock, deadline=clock.monotonic() + seconds)
     except HsmctlError as error:
         session.out.say(f"warning: the file lacks the state of the clusters: {error}")
         return ()

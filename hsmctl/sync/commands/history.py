@@ -12,11 +12,13 @@ import click
 from hsmctl.base.errors import Conflict
 from hsmctl.base.marks import VERDICTS, Mark
 from hsmctl.base.text_format import age, counted, instant
+from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.sync.rules.history import PastCheck, Summary, sparks, summary
+from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.sync.rules.history import Summary, sparks, summary
 
 _NAMED = 10
 """How many flapping keys are named."""
@@ -76,7 +78,7 @@ _SINCE = click.option(
 
 
 @verb("history", "hsmctl sync history", "hsmctl sync history cluster-a2b3c4d5e6f --since 24h -o json")
-@click.argument("scope", required=False, metavar="[CLUSTER]")
+@click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def show_history(session: Session, scope: str | None, since: str) -> int:
     """List the checks of this machine, or of the whole team, oldest first."""
@@ -84,7 +86,7 @@ def show_history(session: Session, scope: str | None, since: str) -> int:
 
 
 @verb("report", "hsmctl sync report", "hsmctl sync report --since 30d -o json")
-@click.argument("scope", required=False, metavar="[CLUSTER]")
+@click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def report_history(session: Session, scope: str | None, since: str) -> int:
     """Summarize earlier checks: how often all was OK, how long problems lasted, which keys and replicas had them."""
@@ -100,7 +102,7 @@ def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck,
     Raises:
         Conflict: there are checks, but none of this scope.
     """
-    history, begin = session.stored.history, session.unbound.clock.now() - _age(since)
+    history, begin = session.stored.history, session.without_context.clock.now() - _age(since)
     found = history.checks(scope, begin)
     if scope and not found and (others := history.checks(None, begin)):
         known = ", ".join(dict.fromkeys(check.scope for check in others))

@@ -10,11 +10,13 @@ import click
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
-from hsmctl.change.rules.hold import Hold
+from hsmctl.change.storage import Hold
+from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.sync.holds import ClusterHolds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,28 +34,28 @@ _REASON = click.option("--reason", metavar="TEXT", required=True, help="Reason (
 
 
 @verb("set", "hsmctl sync hold set cluster-a2b3c4d5e6f --reason 'db-kek is on one HSM only'")
-@click.argument("cluster")
+@click.argument("cluster", type=CLUSTER_NAME)
 @_REASON
 def put(session: Session, cluster: str, reason: str) -> int:
     """Put a cluster on hold: hsmctl refuses to remove HSMs or keys, scale down or migrate.
 
     Use it when an HSM may hold the only copy of a key.
     """
-    return session.show_local(SET, _row(session.stored.hold.put(cluster, reason)))
+    return session.show_local(SET, _row(session.stored.use(ClusterHolds).put(cluster, reason)))
 
 
 @verb("list", "hsmctl sync hold list", "hsmctl sync hold list -o json")
 def list_holds(session: Session) -> int:
     """List the clusters that are on hold."""
-    return session.show_local(LIST, tuple(map(_row, session.stored.hold.all())))
+    return session.show_local(LIST, tuple(map(_row, session.stored.use(ClusterHolds).all())))
 
 
 @verb("release", "hsmctl sync hold release cluster-a2b3c4d5e6f --reason 'all keys are everywhere again'")
-@click.argument("cluster")
+@click.argument("cluster", type=CLUSTER_NAME)
 @_REASON
 def release(session: Session, cluster: str, reason: str) -> int:
     """Release the hold of a cluster."""
-    return session.show_local(RELEASED, _row(session.stored.hold.release(cluster, reason)))
+    return session.show_local(RELEASED, _row(session.stored.use(ClusterHolds).release(cluster, reason)))
 
 
 noun = Noun("hold", "Put clusters on hold, so that nothing is removed.", put, list_holds, release)

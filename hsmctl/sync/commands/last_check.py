@@ -11,7 +11,7 @@ from hsmctl.sync.rules.known_problems import RECENT, Seen
 
 def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
     """Store what this command has seen; returns the last sync check and the problems of other subjects, with ages."""
-    history, now = session.hsmctl.history, session.hsmctl.clock.now()
+    history, now = session.connection.history, session.connection.clock.now()
     remember(history, cluster_id, seen, now)
     try:
         checks, problems = history.checks(cluster_id, now - RECENT), history.problems(cluster_id)

@@ -8,8 +8,10 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
+from hsmctl.sync.repair import KeyRepair
 
 
 @verb(
@@ -17,12 +19,16 @@ from hsmctl.cli.verb import verb
     "hsmctl -c prod sync repair db-kek --set wrap=true --dry-run",
     "hsmctl -c prod sync repair 0x00000000001a2b3c --share app_cu",
 )
-@click.argument("key")
+@click.argument("key", type=Completed("key"))
 @click.option("--set", "setting", metavar="NAME=VALUE", help="Set this attribute to the correct value on every HSM.")
 @click.option("--share", metavar="USER", help="Share the key with this user on every HSM.")
 @click.option("--unshare", metavar="USER", help="Stop sharing the key with this user on every HSM.")
-@click.option("--cluster", metavar="ID", help="Id or name of the cluster; needed if there are several.")
-@click.option("--client", metavar="NAME", help="Client host to use. Default: the first that answers.")
+@click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+)
+@click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to use. Default: the first that answers."
+)
 @changes
 def repair_key(
     session: Session,
@@ -53,7 +59,7 @@ def repair_key(
     def plan() -> Plan:
         reach = AdminOptions(cluster=cluster, client=client, admin="", admin_key="", bundle="")
         found, way = reach.found(session)
-        repair = session.hsmctl.key_repair
+        repair = session.connection.use(KeyRepair)
         if setting is not None:
             return repair.plan_attribute(found, way, key, name, value)
         return repair.plan_sharing(found, way, key, share or unshare or "", shared=share is not None)

@@ -8,14 +8,14 @@ import click
 
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, Seconds, typed, verb
+from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels
-from hsmctl.sync.commands.check_document import CheckRequirements, document
-from hsmctl.sync.commands.check_view import CHECK
+from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, document
 from hsmctl.sync.commands.run_check import checked
+from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
 from hsmctl.sync.rules.comparison import Report
 
@@ -32,10 +32,11 @@ from hsmctl.sync.rules.comparison import Report
     "hsmctl --lab sync check --replica CLUSTER --replica 'nginx=module:/usr/lib/softhsm/libsofthsm2.so?token=nginx'",
     checks=True,
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--replica",
     "names",
+    type=Completed("replica"),
     metavar="NAME|NAME=ADDRESS",
     multiple=True,
     help="Compare only this HSM, token, cluster or token address. Repeatable.",
@@ -45,14 +46,10 @@ from hsmctl.sync.rules.comparison import Report
     type=click.Choice(["control", "host", "login", LAB_NODE]),
     help="Evidence: AWS (control), plus a client host (host), plus a crypto user (login); lab-node reads each lab HSM.",
 )
-@click.option("--client", metavar="NAME", help="Client host to ask. Default: the first that answers.")
 @click.option(
-    "--deadline",
-    type=Seconds(),
-    default="10s",
-    show_default="10s; 3m if a client host is asked",
-    help="Time limit.",
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
 )
+@timeout_option("10s", show_default="10s; 3m if a client host is asked")
 @click.option("--deep", is_flag=True, help="Prove each key by using it once.")
 @click.option("--yes", is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names.")
 @click.option("--require", type=click.Choice(["proved"]), help="Exit 6 if keys agree but are not all proved.")
@@ -95,7 +92,7 @@ def check_sync(
         return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
     earlier = load(then) if then else None
     report = checked(
-        session, cluster, names, deadline, lambda: _nonce(session, yes=yes) if deep else None, spent=session.lived()
+        session, cluster, names, deadline, lambda: _nonce(session, yes=yes) if deep else None, spent=session.age()
     )
     drift = _since(earlier, report)
     if keep and then and drift and not drift.kept and keep.exists() and keep.samefile(then):
@@ -103,7 +100,7 @@ def check_sync(
     elif keep:
         _save(keep, report, session)
     demand = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
-    answer = document(report, demand, drift, session.hsmctl.aws.requests)
+    answer = document(report, demand, drift, session.connection.aws.requests)
     return session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
 
 
@@ -132,8 +129,8 @@ def _nonce(session: Session, *, yes: bool) -> bytes:
         Denied: the context allows no key to be used.
         UsageError: --yes is missing outside the lab.
     """
-    context = session.hsmctl.context
-    nonce = session.hsmctl.sync.nonce()
+    context = session.connection.context
+    nonce = session.connection.use(ReplicaChecks).nonce()
     if context.kind is not ContextKind.LAB and not yes:
         named = ", ".join(context.deep_allow)
         raise UsageError(
@@ -157,4 +154,4 @@ def _save(file: Path, report: Report, session: Session) -> None:
     if report.unreadable:
         silent = ", ".join(reading.replica.name for reading in report.unreadable)
         raise Unreachable("--save-baseline", f"{silent} could not be read", "try again when every replica can be read")
-    save(file, baseline(report.readings, session.hsmctl.clock.now()))
+    save(file, baseline(report.readings, session.connection.clock.now()))

@@ -9,23 +9,73 @@ from typing import TypeVar
 
 import click
 
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, HsmctlError
+from hsmctl.base.fanout import within
 from hsmctl.base.marks import CELLS, VERDICTS, Mark
-from hsmctl.base.ports import Clock
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import Seconds, verb
+from hsmctl.cli.time_options import Seconds
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.check_cluster import EVIDENCE_MARKS, EvidenceOptions, levels
 from hsmctl.sync.commands.run_check import checked
-from hsmctl.sync.commands.watch_cluster import cluster_checks, evidence_changes
-from hsmctl.sync.rules.changes import SyncChange, SyncChangeKind, changes
-from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
+from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, words
 from hsmctl.sync.rules.comparison import Report
+
+
+def cluster_checks(
+    session: Session, cluster: str | None, asked: frozenset[EvidenceLevel], seconds: float
+) -> Callable[[], CoverageReport]:
+    """Checks a cluster at each call, each time within this limit."""
+    connection = session.connection
+
+    def find() -> Cluster:
+        session.check_account(cluster)
+        return connection.account.only(cluster)
+
+    def check() -> CoverageReport:
+        until = connection.clock.monotonic() + seconds
+        found = within(find, "AWS", clock=connection.clock, deadline=until)
+        return connection.use(ClusterChecks).check_and_record(found, asked, deadline=until)
+
+    return check
+
+
+def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tuple[SyncChange, ...]:
+    """The changes since the check before. For a first check: the verdict and every finding."""
+    return tuple(_changes(before, after))
+
+
+def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
+    was = None if before is None else str(before.verdict)
+    if was != after.verdict:
+        says = words(after.verdict, [finding.severity for finding in after.findings], partial=after.partial)
+        yield SyncChange(kind=SyncChangeKind.VERDICT, subject="", before=was, after=after.verdict, says=says)
+    old, new = _by_subject(before), _by_subject(after)
+    for place in {**old, **new}:
+        gone, found = old.get(place), new.get(place)
+        if gone != found:
+            yield SyncChange(
+                kind=SyncChangeKind.FINDING,
+                subject=" ".join(place[:2]),
+                before=gone.severity if gone else FINE,
+                after=found.severity if found else FINE,
+                says=found.says if found else "",
+            )
+
+
+def _by_subject(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
+    """The findings; one that says something else about the same subject is another one."""
+    return {(str(each.kind), each.name, each.says): each for each in (report.findings if report else ())}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,13 +98,19 @@ class ChangeRow:
     "watch",
     "hsmctl -c prod sync watch --every 5m --count 288",
     "hsmctl --lab sync watch --count 2 --every 1s -o table",
+    repeats=True,
 )
-@click.argument("cluster", required=False)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
-    "--replica", "names", metavar="NAME", multiple=True, help="Watch only this replica, as in sync check. Repeatable."
+    "--replica",
+    "names",
+    type=Completed("replica"),
+    metavar="NAME",
+    multiple=True,
+    help="Watch only this replica, as in sync check. Repeatable.",
 )
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time from one check to the next.")
-@click.option("--deadline", type=Seconds(), default="10s", show_default=True, help="Time limit for each check.")
+@timeout_option("10s", "Time limit for each check.")
 @click.option(
     "--count", type=click.IntRange(min=1), help="Stop after this many checks, with the exit code of the last one."
 )
@@ -70,9 +126,9 @@ def watch_sync(
         session.out.format = Format.JSONL
     code = int(ExitCode.OK)
 
-    clock = session.hsmctl.clock
+    clock = session.connection.clock
     news_of: Iterator[tuple[Report | CoverageReport | HsmctlError, tuple[SyncChange, ...]]]
-    if session.hsmctl.context.kind is ContextKind.AWS and (
+    if session.connection.context.kind is ContextKind.AWS and (
         asked := levels(session, EvidenceOptions(replicas=bool(names)))
     ):
         checks = cluster_checks(session, cluster, asked, deadline)
@@ -80,10 +136,10 @@ def watch_sync(
     else:
         news_of = watched(lambda: checked(session, cluster, names, deadline), changes, clock, every=every, count=count)
     for found, news in news_of:
-        now = session.hsmctl.clock.now()
+        now = session.connection.clock.now()
         code = found.exit_code
         rows = (_failed(found, now),) if isinstance(found, HsmctlError) else tuple(_row(each, now) for each in news)
-        if isinstance(found, Report) and session.hsmctl.context.clients:
+        if isinstance(found, Report) and session.connection.context.clients:
             rows = tuple(map(_keys_only, rows))
         session.show(WATCH, rows)
         session.out.flush()

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.base.evidence import Failed
-from hsmctl.sync.rules.compared_key import Cell
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.token.rules.key import Identity
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from hsmctl.base.evidence import Grade
-from hsmctl.cluster.rules.missed_changes import MissedChange
+from hsmctl.cluster.rules.audit_log import MissedChange
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
@@ -36,7 +36,7 @@ class EvidenceLevel(StrEnum):
     LOGIN = "login"
 
 
-MENDABLE: Mapping[str, tuple[str, ...]] = {
+REPAIRABLE: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys(
         ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive", "destroyable"), ("true", "false")
     ),

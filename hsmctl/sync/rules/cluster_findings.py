@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -12,7 +13,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN, HsmUser, Role, Trouble
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
-    MENDABLE,
+    REPAIRABLE,
     SESSION,
     USER_METRIC,
     ClusterEvidence,
@@ -157,7 +158,7 @@ def _key(key: ReportedKey) -> Iterator[CoverageFinding]:
     if material := [each for each in key.differing if each in _MATERIAL]:
         yield finding(f"different key value: {', '.join(material)} {INCONSISTENT}", EvidenceSeverity.DRIFT)
     if others := [each for each in key.differing if each not in _MATERIAL]:
-        mendable = next((each for each in others if each in MENDABLE), "")
+        mendable = next((each for each in others if each in REPAIRABLE), "")
         repair = f"hsmctl sync repair {key.reference} --set {mendable}=VALUE" if mendable else ""
         yield finding(f"{', '.join(others)} {INCONSISTENT}", EvidenceSeverity.ATTRIBUTES, repair)
 
@@ -171,3 +172,14 @@ def _missed_changes(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             says = f"{each.hsm_id} did not log: {each.what}, {each.at:%Y-%m-%d %H:%M} UTC ({each.others} did)"
             severity, level, grade = EvidenceSeverity.NOTE, EvidenceLevel.CONTROL, Grade.INFERRED
             yield CoverageFinding(EvidenceKind.AUDIT, each.user or "quorum", says, severity, level, grade)
+
+
+def latest(samples: Samples) -> Mapping[str, int]:
+    """The latest value of each HSM."""
+    return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
+
+
+def differs_throughout(samples: Samples) -> bool:
+    """Whether two HSMs differed during the whole period. A short difference is normal after a key was created."""
+    spans = [[each.value for each in values] for values in samples.values() if values]
+    return bool(spans) and max(min(span) for span in spans) > min(max(span) for span in spans)

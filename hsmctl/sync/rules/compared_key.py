@@ -7,33 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from enum import StrEnum
 from functools import lru_cache
 from typing import NamedTuple
 
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.key_values import Holding as Holding
 from hsmctl.sync.rules.key_values import usual_attributes, usual_forms, usual_materials, usual_proofs
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass, ProofKind
 
-
-class Cell(StrEnum):
-    """One key on one replica, worst first."""
-
-    MISSING = "missing"
-    DIFFERENT = "different"
-    ATTRIBUTES = "attributes"
-    CHANGING = "changing"
-    """It differed in one of two readings only: it was created, deleted or changed in between."""
-    HEALING = "healing"
-    """It is missing, but so new that the service may still be copying it."""
-    UNREADABLE = "unreadable"
-    UNPROVEN = "unproven"
-    REPORTED = "reported"
-    PROVED = "proved"
-
-
 _RANK: Mapping[Cell, int] = {cell: rank for rank, cell in enumerate(Cell)}
-ACCUSED = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES)
+ERRORS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES)
 """The states that are errors."""
 UNSETTLED = (Cell.CHANGING, Cell.HEALING)
 """The states that can still change by themselves."""

@@ -4,23 +4,73 @@ A *replica* is a place that should hold a set of keys and that can be read by it
 PKCS#11 token, a cluster seen through its client library. `compare` takes one reading per replica. A replica that could
 not be read never counts as equal, a key without a fingerprint is unproven, and fingerprints of different kinds are
 never called different.
+
+Nearly all keys are equal everywhere. Clones even list them in the same order, so whole listings are compared first,
+then whole dictionaries; only the rest is looked at key by key and replica by replica.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import filterfalse, pairwise
+from operator import attrgetter
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.sync.rules.compared_key import ACCUSED as ACCUSED
+from hsmctl.state.rules.past_check import Cell as Cell
+from hsmctl.sync.rules.compared_key import ERRORS as ERRORS
 from hsmctl.sync.rules.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
-from hsmctl.sync.rules.compared_key import Cell as Cell
 from hsmctl.sync.rules.compared_key import ComparedKey as ComparedKey
-from hsmctl.sync.rules.key_matching import holdings_of, split_equal
+from hsmctl.sync.rules.key_values import Holding
+from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading
+
+
+def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identity]]:
+    """The keys that every inventory has exactly once and with the same values, and the identities of all others."""
+    if not inventories:
+        return [], set()
+    others: set[Identity] = set()
+    first = _by_identity(inventories[0], others)
+    for before, inventory in pairwise(inventories):
+        if inventory.keys != before.keys and (keys := _by_identity(inventory, others)) != first:
+            others.update(_unequal(first, keys))
+    return [key for identity, key in first.items() if identity not in others], others
+
+
+def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
+    """What each replica holds under these identities; None for a replica that could not be read."""
+    nothing: list[Holding | None] = [() if isinstance(reading.outcome, Ok) else None for reading in readings]
+    table = {identity: nothing.copy() for identity in identities}
+    for place, reading in enumerate(readings):
+        for key in _token_keys(reading.outcome.value) if table and isinstance(reading.outcome, Ok) else ():
+            if holdings := table.get(key.identity):
+                holdings[place] = (*(holdings[place] or ()), key)
+    return table
+
+
+def _by_identity(inventory: Inventory, repeated: set[Identity]) -> Mapping[Identity, Key]:
+    """The token keys by their identity; an identity that several of them have is added to `repeated`."""
+    keys = {key.identity: key for key in inventory.keys if not key.session}
+    if len(keys) < len(inventory.keys):
+        repeated.update(_repeated(inventory))
+    return keys
+
+
+def _token_keys(inventory: Inventory) -> Iterator[Key]:
+    return filterfalse(attrgetter("session"), inventory.keys)
+
+
+def _repeated(inventory: Inventory) -> Iterator[Identity]:
+    counts = Counter(map(attrgetter("identity"), _token_keys(inventory)))
+    return (identity for identity, count in counts.items() if count > 1)
+
+
+def _unequal(one: Mapping[Identity, Key], other: Mapping[Identity, Key]) -> set[Identity]:
+    return {identity for identity, _ in one.items() ^ other.items()}
 
 
 class SyncVerdict(StrEnum):
@@ -86,7 +136,7 @@ class Report:
     @property
     def differences(self) -> tuple[ComparedKey, ...]:
         """The keys with an error."""
-        return tuple(row for row in self.rows if row.worst in ACCUSED)
+        return tuple(row for row in self.rows if row.worst in ERRORS)
 
     @property
     def unsettled(self) -> tuple[ComparedKey, ...]:
@@ -167,9 +217,11 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
 def _of_one_origin(readings: Sequence[Reading]) -> bool:
     """Whether all replicas belong to one cluster, or are tokens of one vendor."""
     read = [
-        (reading.replica.realm, reading.outcome.value.vendor) for reading in readings if isinstance(reading.outcome, Ok)
+        (reading.replica.cluster_id, reading.outcome.value.vendor)
+        for reading in readings
+        if isinstance(reading.outcome, Ok)
     ]
-    return len({realm or vendor for realm, vendor in read}) <= 1
+    return len({cluster_id or vendor for cluster_id, vendor in read}) <= 1
 
 
 def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
@@ -183,7 +235,7 @@ def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope
         visible=max(shown, default=0),
         total=None if None in totals else max((total for total in totals if total is not None), default=None),
         full=bool(read) and totals == shown,
-        uneven=len(hidden) > 1 and len({reading.replica.realm for reading in readings}) == 1,
+        uneven=len(hidden) > 1 and len({reading.replica.cluster_id for reading in readings}) == 1,
     )
 
 

@@ -11,7 +11,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.sync.rules.compared_key import ACCUSED, Cell, ComparedKey
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.comparison import Report, judged
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Inventory
@@ -26,7 +27,7 @@ KeyOnReplica = tuple[Identity, int]
 def accusations(report: Report) -> frozenset[KeyOnReplica]:
     """Every difference in the report."""
     return frozenset(
-        (row.identity, place) for row in report.differences for place, cell in enumerate(row.cells) if cell in ACCUSED
+        (row.identity, place) for row in report.differences for place, cell in enumerate(row.cells) if cell in ERRORS
     )
 
 
@@ -52,7 +53,7 @@ def standing(report: Report, twice: Collection[KeyOnReplica]) -> Report:
     """The report, with every difference that was seen only once marked as changing."""
 
     def settle(row: ComparedKey, place: int, cell: Cell) -> Cell:
-        return Cell.CHANGING if cell in ACCUSED and (row.identity, place) not in twice else cell
+        return Cell.CHANGING if cell in ERRORS and (row.identity, place) not in twice else cell
 
     return _recast(report, settle)
 
@@ -73,7 +74,7 @@ def with_new_keys(report: Report, appeared: Mapping[Identity, datetime], now: da
 
 def _first_in_order(row: ComparedKey) -> int | None:
     """The index of the first replica that holds the key without a difference."""
-    good = (place for place, cell in enumerate(row.cells) if cell not in ACCUSED and row.holdings[place])
+    good = (place for place, cell in enumerate(row.cells) if cell not in ERRORS and row.holdings[place])
     return next(good, None)
 
 

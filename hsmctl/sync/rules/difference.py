@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.evidence import Failed, Grade, Ok
-from hsmctl.sync.rules.compared_key import Cell, ComparedKey
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report, compare
 from hsmctl.token.rules.key import Identity, Key, MaterialKind
 from hsmctl.token.rules.replica import Reading, Replica
@@ -58,8 +59,8 @@ def grade(row: ComparedKey) -> Grade:
 def _merged(name: str, readings: Sequence[Reading]) -> Reading:
     """One reading for a whole side, with each key as the first replica that holds it lists it."""
     read = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
-    realm = readings[0].replica.realm if readings else ""
-    side = Replica(name=name, realm=realm)
+    cluster_id = readings[0].replica.cluster_id if readings else ""
+    side = Replica(name=name, cluster_id=cluster_id)
     if not read:
         return Reading(side, next(one.outcome for one in readings if isinstance(one.outcome, Failed)))
     held: dict[Identity, tuple[Key, ...]] = {}

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.base.evidence import Ok
-from hsmctl.sync.rules.compared_key import ACCUSED, UNSETTLED, Cell
+from hsmctl.state.rules.past_check import PastCheck, PastProblem, PastReplica
+from hsmctl.sync.rules.compared_key import ERRORS, UNSETTLED
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.token.rules.key import Identity
 
@@ -16,50 +17,6 @@ _SPARKS = "▁▂▃▄▅▆▇█"
 _UNREADABLE = "×"
 NEWEST = 40
 """How many checks a sparkline shows, one character each."""
-
-WELL = ("no difference seen", "in sync")
-"""The verdicts without a problem."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastReplica:
-    """One replica in one check."""
-
-    name: str
-    keys: int | None
-    """None if it could not be read."""
-    wrong: int
-    """Number of keys that were missing, different, changing or healing."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastProblem:
-    """One key that was wrong on one replica."""
-
-    identity: Identity
-    replica: str
-    cell: Cell
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastCheck:
-    """One earlier check."""
-
-    at: datetime
-    scope: str
-    """The clusters that were compared, or the replicas if there was no cluster."""
-    verdict: str
-    says: str
-    exit: int
-    keys: int
-    replicas: tuple[PastReplica, ...]
-    """Empty if the cluster was checked by what AWS and a client host report."""
-    troubles: tuple[PastProblem, ...] = ()
-
-    @property
-    def well(self) -> bool:
-        """Whether the check found no problem."""
-        return self.verdict in WELL
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,7 +47,7 @@ class Spark:
 def scope(report: Report) -> str:
     """The clusters that a check compared, or the replicas if there was no cluster."""
     replicas = [reading.replica for reading in report.readings]
-    return " ".join(sorted({replica.realm or replica.name for replica in replicas}))
+    return " ".join(sorted({replica.cluster_id or replica.name for replica in replicas}))
 
 
 def past(report: Report, at: datetime) -> PastCheck:
@@ -158,7 +115,7 @@ def _troubles(report: Report) -> Iterator[PastProblem]:
     names = [reading.replica.name for reading in report.readings]
     for row in (*report.differences, *report.unsettled):
         for name, cell in zip(names, row.cells, strict=True):
-            if cell in (*ACCUSED, *UNSETTLED):
+            if cell in (*ERRORS, *UNSETTLED):
                 yield PastProblem(identity=row.identity, replica=name, cell=cell)
 
 

@@ -3,33 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import timedelta
 
+from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
 from hsmctl.sync.rules.cluster_evidence import EvidenceKind, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""
-USERS, POLICIES, KEYS = "users", "policies", "keys"
-"""Subjects; each client host is one too."""
 
 Seen = Mapping[str, Sequence[str]]
 """The problems of each subject that a command can judge; none if it is fine."""
-
-
-@dataclass(frozen=True, slots=True)
-class KnownProblem:
-    """What was wrong with one subject of a cluster when it was last seen."""
-
-    subject: str
-    at: datetime
-    says: str
-
-    @property
-    def command(self) -> str:
-        """The command that checks the subject again."""
-        return "hsmctl sync check" if self.subject in (USERS, POLICIES, KEYS) else "hsmctl client check"
 
 
 def seen_in(report: CoverageReport) -> Seen:

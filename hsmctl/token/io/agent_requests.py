@@ -5,14 +5,30 @@ Requests that may have changed something are never repeated here.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from operator import itemgetter
 from typing import Any
 
+from hsmctl.agent.frame import Malformed
 from hsmctl.agent.object_reader import BITS
 from hsmctl.base.errors import Conflict
-from hsmctl.token.ports import Template
 from hsmctl.token.rules.benchmarks import Bench
-from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ObjectClass
+from hsmctl.token.rules.key import (
+    CLASS_NUMBERS,
+    CLASSES,
+    CURVES,
+    KEY_TYPES,
+    Identity,
+    Key,
+    Material,
+    MaterialKind,
+    ObjectClass,
+    Proof,
+    ProofKind,
+)
+from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, Speed, TokenFacts, Tried
 
 Ask = Callable[[str, Mapping[str, object]], Mapping[str, Any]]
@@ -21,8 +37,8 @@ ReadKeys = Callable[[Mapping[str, Any]], tuple[Key, ...]]
 """Reads the keys that a reply lists."""
 
 
-class AgentObjects:
-    """The interface `TokenObjects`."""
+class TokenObjects:
+    """Work with a token's objects."""
 
     def __init__(self, ask: Ask, keys: ReadKeys) -> None:
         self._ask = ask
@@ -33,7 +49,7 @@ class AgentObjects:
         return self._keys(self._ask("find", {"template": to_json(template)}))
 
     def values(self, key: Key) -> Mapping[str, bytes]:
-        """The public values of an object."""
+        """The public values of an object, such as modulus, ec_point or a certificate; never a secret value."""
         answer = self._ask("read", {"key": key_reference(key)})
         return {name: bytes.fromhex(value) for name, value in answer["values"].items()}
 
@@ -46,7 +62,7 @@ class AgentObjects:
         self._ask("destroy", {"key": key_reference(key)})
 
     def change(self, key: Key, template: Template) -> Key:
-        """Change attributes of an object, and return it as listed afterwards."""
+        """Change attributes of an object; always refused by CloudHSM's library."""
         return self._one("change", {"key": key_reference(key), "template": to_json(template)})
 
     def describe(self) -> TokenFacts:
@@ -57,22 +73,22 @@ class AgentObjects:
         return TokenFacts(**facts, mechanisms=mechanisms)
 
     def probe(self) -> tuple[Tried, ...]:
-        """Try every mechanism that hsmctl uses, once."""
+        """Try every mechanism that hsmctl uses once, with session keys."""
         return tuple(Tried(each["mechanism"], each["on"], each["ended"]) for each in self._ask("probe", {})["tried"])
 
     def _one(self, op: str, args: Mapping[str, object]) -> Key:
         return self._keys(self._ask(op, args))[0]
 
 
-class AgentUses:
-    """The interface `TokenUses`."""
+class TokenUses:
+    """Use a token's keys."""
 
     def __init__(self, ask: Ask, keys: ReadKeys) -> None:
         self._ask = ask
         self._keys = keys
 
     def use(self, how: str, key: Key, mechanism: Mechanism, data: bytes) -> KeyOutput:
-        """Sign, encrypt or decrypt data with a key."""
+        """Process data with a key; `how` is sign, encrypt or decrypt."""
         named = {"key": key_reference(key), "mechanism": _mechanism(mechanism)}
         return _output(self._ask("use", {**named, "how": how, "data": data.hex()}))
 
@@ -82,7 +98,7 @@ class AgentUses:
         return bool(self._ask("verify", {**named, "data": data.hex(), "signature": signature.hex()})["fits"])
 
     def mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> bytes:
-        """The signature or MAC of data that arrives in parts."""
+        """The signature or MAC of data that arrives in parts; the token computes the hash."""
         self._send_parts("sign", key, mechanism, parts)
         return bytes.fromhex(self._ask("mac-end", {})["data"])
 
@@ -97,19 +113,19 @@ class AgentUses:
         return _output(self._ask("wrap", {**named, "mechanism": _mechanism(mechanism)}))
 
     def unwrap(self, by: Key, data: bytes, mechanism: Mechanism, template: Template) -> Key:
-        """Create a token key from wrapped data."""
+        """Create a token key from wrapped data; the template needs class and key_type."""
         wanted, named = dict(template), {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
         kind = {"class": wanted.pop("class"), "key_type": wanted.pop("key_type")}
         return self._keys(self._ask("unwrap", {**named, **kind, "data": data.hex(), "template": to_json(wanted)}))[0]
 
     def derive(self, by: Key, mechanism: Mechanism, template: Template) -> Key:
-        """Derive a secret token key."""
+        """Derive a secret token key; the template needs key_type and bits."""
         wanted, named = dict(template), {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
         kind = {"key_type": wanted.pop("key_type"), "bits": wanted.pop("bits")}
         return self._keys(self._ask("derive", {**named, **kind, "template": to_json(wanted)}))[0]
 
     def agree(self, by: Key, mechanism: Mechanism, size: int) -> bytes:
-        """Derive a secret and return its value."""
+        """Derive a secret of `size` bytes and return its value; nothing is stored."""
         named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
         return bytes.fromhex(self._ask("derive", {**named, "key_type": 0x10, "bits": 8 * size, "value": True})["data"])
 
@@ -119,8 +135,8 @@ class AgentUses:
             self._ask("mac-update", {"how": how, "data": part.hex()})
 
 
-class AgentSpeed:
-    """The interface `TokenSpeed`."""
+class TokenSpeed:
+    """Measure a token with a session key, which disappears with the conversation."""
 
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
@@ -131,7 +147,7 @@ class AgentSpeed:
         self._handle = self._ask("bench-key", {"kind": bench.kind, "size": bench.size})["handle"]
 
     def measure(self, bench: Bench, seconds: float, threads: int) -> Speed:
-        """Use the session key repeatedly and measure."""
+        """Use the session key repeatedly, in several parallel sessions. Other keys cannot be used."""
         how = {"how": bench.how, "mechanism": _mechanism(bench.mechanism), "data": bytes(bench.bytes).hex()}
         raw = self._ask("bench", {**how, "handle": self._handle, "seconds": seconds, "threads": threads})
         return Speed(count=raw["count"], began=raw["began"], seconds=raw["seconds"], latencies=tuple(raw["latencies"]))
@@ -179,3 +195,81 @@ def _mechanism(mechanism: Mechanism) -> dict[str, object]:
 
 def _output(answer: Mapping[str, Any]) -> KeyOutput:
     return KeyOutput(bytes.fromhex(answer["data"]), bytes.fromhex(answer.get("iv", "")))
+
+
+def parse_keys(reply: Mapping[str, Any], vendor: str) -> tuple[Key, ...]:
+    """The keys that a reply lists; `vendor` is the token's manufacturer.
+
+    Raises:
+        Malformed: A field is missing or has the wrong type.
+    """
+    try:
+        return tuple(_key(raw, vendor) for raw in reply["keys"])
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise Malformed(f"an invalid key in the reply: {error!r}") from error
+
+
+def _key(raw: Mapping[str, Any], vendor: str) -> Key:
+    """One listed key. Equal keys of several replicas share one object, which saves memory and makes comparing fast."""
+    material = raw["material"] or {}
+    key = _made(
+        (raw["class"], raw["id"], raw["label"]),
+        (raw["key_type"], raw["bits"], raw["ec_params"]),
+        (raw["attributes"], raw["unknown"]),
+        (material.get("kind"), material.get("digest"), vendor),
+    )
+    if "proof" not in raw:
+        return key
+    proof = _PROOF_FIELDS(raw["proof"])
+    return (_with_proof if proof[0] == ProofKind.SIGNATURE else _with_shared_proof)(key, *proof)
+
+
+@lru_cache(maxsize=50_000)
+def _made(
+    name: tuple[int, str, str],
+    form: tuple[int | None, int | None, str | None],
+    flags: tuple[int, int],
+    material: tuple[str | None, str, str],
+) -> Key:
+    """Build the key from the fields of a listing."""
+    key_type, bits, params = form
+    attributes, unknown = flags
+    return Key(
+        identity=Identity(CLASSES.get(name[0], ObjectClass.OTHER), bytes.fromhex(name[1]), bytes.fromhex(name[2])),
+        key_type=_key_type(key_type),
+        bits=bits,
+        curve=params and CURVES.get(params, sys.intern(params)),
+        attributes=_attributes(attributes),
+        unknown=_attributes(unknown),
+        material=_material(material[0], *material[1:]) if material[0] else None,
+    )
+
+
+def _material(kind: str, digest: str, vendor: str) -> Material:
+    """A fingerprint. Each vendor computes check values in its own way, so the vendor is kept with them."""
+    by = vendor if kind == MaterialKind.CHECK_VALUE else ""
+    return Material(MaterialKind(kind), bytes.fromhex(digest), by)
+
+
+def _with_proof(key: Key, kind: str, value: str, how: str, reason: str) -> Key:
+    """The key with the result of its proof. Mechanisms and reasons repeat, so their strings are shared."""
+    return key.answering(Proof(_PROOF_KINDS[kind], bytes.fromhex(value), sys.intern(how), sys.intern(reason)))
+
+
+_with_shared_proof = lru_cache(maxsize=20_000)(_with_proof)
+"""Equal keys give equal proofs, except for signatures."""
+_PROOF_FIELDS = itemgetter("kind", "value", "how", "reason")
+_PROOF_KINDS = {str(kind): kind for kind in ProofKind}
+"""Enum members by value; calling the enum is slower."""
+
+
+@lru_cache(maxsize=256)
+def _key_type(number: int | None) -> str:
+    """The name of a CKK_* key type."""
+    return "" if number is None else KEY_TYPES.get(number, f"0x{number:x}")
+
+
+@lru_cache(maxsize=4096)
+def _attributes(bits: int) -> frozenset[str]:
+    """The attributes set in a bit field; equal sets share one object."""
+    return frozenset(name for name, bit in BITS.items() if bits & bit)

@@ -15,14 +15,13 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
+from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable
-from hsmctl.base.ports import Clock
 from hsmctl.base.secret import Secret
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
-from hsmctl.token.io.agent_replies import parse_keys
-from hsmctl.token.io.agent_requests import AgentObjects, AgentSpeed, AgentUses
-from hsmctl.token.ports import Login, Token, TokenObjects, TokenSpeed, TokenUses
+from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
@@ -40,7 +39,7 @@ def _no_gate(*_: object) -> AbstractContextManager[None]:
     return nullcontext()
 
 
-class AgentTokens:
+class Tokens:
     """Opens tokens by address: `module:` in a child process, `ssh:` on a client host, `tls:` for a lab HSM."""
 
     def __init__(
@@ -75,12 +74,19 @@ class AgentTokens:
 
     @contextmanager
     def open(self, replica: Replica, login: Login, deadline: float) -> Iterator[Token]:
-        """Open a logged-in conversation with the replica, which ends with the context."""
+        """A conversation with the replica; it ends when the context does.
+
+        `deadline` is a point on the monotonic clock after which every answer is given up.
+
+        Raises:
+            Unreachable: nobody answered in time, or it is not the HSM it should be.
+            Denied: the login was refused; it is not tried again.
+        """
         address = parse_address(replica.address)
         with _errors_translated(replica.name):
             channel = self._channel(address, deadline)
         try:
-            token = _AgentToken(replica, login.user, channel, deadline, self._clock)
+            token = Token(replica, login.user, channel, deadline, self._clock)
             token.exchange_versions()
             with self._gate(replica, login, deadline):
                 self._log_in(token, login, replica, address)
@@ -88,7 +94,7 @@ class AgentTokens:
         finally:
             channel.close()
 
-    def _log_in(self, token: _AgentToken, login: Login, replica: Replica, address: TokenAddress) -> None:
+    def _log_in(self, token: Token, login: Login, replica: Replica, address: TokenAddress) -> None:
         """Log in with the PIN `user:password` of CloudHSM.
 
         SoftHSM has no users and no limit of attempts. Unless it stands in for a cluster, the password alone is tried
@@ -125,8 +131,8 @@ def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
     return {}
 
 
-class _AgentToken:
-    """The interface `Token` over a channel. Closed after Unreachable: a late reply must not answer the next request."""
+class Token:
+    """An open, logged-in conversation with one PKCS#11 token or HSM; not shared between threads."""
 
     def __init__(self, replica: Replica, user: str, channel: Channel, deadline: float, clock: Clock) -> None:
         self._replica = replica
@@ -138,9 +144,9 @@ class _AgentToken:
         self._limit = LOGIN_LIMIT
         self._asked = 0
         self._vendor = ""
-        self.objects: TokenObjects = AgentObjects(self._request, self._parse_keys)
-        self.uses: TokenUses = AgentUses(self._request, self._parse_keys)
-        self.speed: TokenSpeed = AgentSpeed(self._request)
+        self.objects: TokenObjects = TokenObjects(self._request, self._parse_keys)
+        self.uses: TokenUses = TokenUses(self._request, self._parse_keys)
+        self.speed: TokenSpeed = TokenSpeed(self._request)
 
     def exchange_versions(self) -> None:
         """Check that both sides use the same protocol version, and that the right HSM answers.
@@ -171,20 +177,35 @@ class _AgentToken:
         self._limit = LIMIT
 
     def inventory(self) -> Inventory:
-        """Every token object that the user can see, read in bulk."""
+        """Every token object the user may see, in one bulk pass.
+
+        Raises:
+            Unreachable: it did not answer in time; the conversation is closed and no late answer is ever matched.
+            DeviceError: the token refused.
+        """
         return self._list("inventory", {})
 
     def prove(
         self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None
     ) -> Inventory:
-        """The inventory, with a proof for every object."""
+        """The inventory with a proof of every object: keys are used, each at most once.
+
+        Args:
+            nonce: of this run, 32 bytes.
+            only: the keys that may be used, or None for all.
+            per_second: how many keys are used in a second at most, or None for no limit.
+
+        Raises:
+            Unreachable: as for `inventory`.
+            DeviceError: the token refused; what it refuses to a single key is that key's reason instead.
+        """
         names = (
             None if only is None else [(CLASS_NUMBERS[name[0]], name.key_id.hex(), name.label.hex()) for name in only]
         )
         return self._list("prove", {"nonce": nonce.hex(), "only": names, "per_second": per_second})
 
     def generate(self, spec: KeySpec) -> tuple[Key, ...]:
-        """Generate a key, and return the new objects as the token lists them."""
+        """The new objects, as the token lists them afterwards: one secret key, or the private and the public half."""
         wanted = {
             "kind": spec.kind,
             "size": spec.size,

@@ -26,11 +26,11 @@ _CURVES: dict[str, ec.EllipticCurve] = {
 _OVER_SHA256 = ec.ECDSA(Prehashed(SHA256()))
 
 
-class CryptographyVerifier:
+class SignatureVerifier:
     """Verifies ECDSA signatures and reads certificates."""
 
     def fits(self, curve: str, point: bytes, digest: bytes, signature: bytes) -> bool:
-        """Whether this is the signature of a SHA-256 digest; False for an invalid point or signature."""
+        """Whether a digest has this ECDSA signature by the private half of a point, both as PKCS#11 writes them."""
         half = len(signature) // 2
         try:
             _public_key(curve, point).verify(

@@ -20,12 +20,12 @@ from hashlib import sha256
 from pathlib import Path
 from urllib.parse import quote, unquote
 
+from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, PinRefused, Unreachable
-from hsmctl.base.ports import Clock
 from hsmctl.base.private_files import private_folder, set_aside, write_private
 from hsmctl.base.text_format import instant, shell_word
-from hsmctl.token.ports import Login, RefusedLogin
+from hsmctl.token.login import Login, RefusedLogin
 from hsmctl.token.rules.replica import Replica
 
 VERSION = 1
@@ -56,7 +56,7 @@ class _Attempt:
 
 
 class FileBreaker:
-    """The interface `Breaker`, stored in a folder. Every login goes through `gate`."""
+    """The refused logins of this machine."""
 
     def __init__(self, folder: Path, clock: Clock, *, turn: float = TURN_SECONDS) -> None:
         self._folder = folder
@@ -73,7 +73,7 @@ class FileBreaker:
             Denied: This PIN was refused before.
             Unreachable: Other logins of the user took until the deadline.
         """
-        realm = replica.realm or replica.name
+        realm = replica.cluster_id or replica.name
         attempt = _Attempt(realm, login.user, login.password.fingerprint(self._key))
         with self._user_lock(attempt, deadline):
             self._check(attempt)
@@ -95,7 +95,7 @@ class FileBreaker:
             return tuple(dict.fromkeys((*listed, *map(_marked, self._markers()))))
 
     def reset(self, logins: Sequence[RefusedLogin]) -> None:
-        """Forget these refusals."""
+        """Forget these refusals: each PIN may be tried once more."""
         with self._files_lock():
             self._write(tuple(each for each in self.refused() if each not in logins))
 

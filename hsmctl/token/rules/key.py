@@ -249,3 +249,8 @@ def text(raw: bytes) -> str:
 def _escaped(char: str) -> str:
     """The bytes of a character that cannot be printed, as escape sequences."""
     return "".join(f"\\x{byte:02x}" for byte in char.encode("utf-8", errors="surrogateescape"))
+
+
+def is_kms_label(label: str) -> bool:
+    """Whether this is the label of a key store's key: KMS writes the ARN of its key there (KMS developer guide)."""
+    return label.startswith("arn:aws") and ":kms:" in label

@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_purpose import Purpose
+
+Value = bool | int | bytes
+
+
+Template = Mapping[str, Value]
+"""PKCS#11 attribute names in lower case, without CKA_, and their values."""
+
+
+Sign = Callable[[bytes, str, str], bytes]
+"""Signs data with an algorithm of `token.rules.algorithms` and a hash, in the format for X.509."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,8 +13,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
 from hsmctl.base.evidence import Ok
-from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, text
-from hsmctl.token.rules.kms_label import is_kms_label
+from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, is_kms_label, text
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 NONCE_BYTES = 32

@@ -19,7 +19,7 @@ class Replica:
     """Its Availability Zone or site."""
     address: str = ""
     """The address of its PKCS#11 token: `tls:127.16.1.10:2223`, `module:/usr/lib/...`."""
-    realm: str = ""
+    cluster_id: str = ""
     """The id of its cluster, whose users it shares; empty for a token with its own users."""
     absent: str = ""
     """Why it cannot be read yet, for example because the HSM is being created. It counts as unreadable."""
@@ -35,7 +35,7 @@ class Replica:
 
         A token without a serial number has only its name, which is valid in this context only.
         """
-        return self.realm or (serial if serial.strip("0 ") else self.name)
+        return self.cluster_id or (serial if serial.strip("0 ") else self.name)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,7 +47,7 @@ _DIAGNOSIS = {
 def library_of(replica: Replica) -> Library:
     """The kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM."""
     file = replica.address.partition("?")[0].rpartition("/")[2]
-    if replica.realm or "cloudhsm" in file or file.startswith("tls:"):
+    if replica.cluster_id or "cloudhsm" in file or file.startswith("tls:"):
         return Library.CLOUDHSM
     return Library.SOFTHSM if "softhsm" in file else Library.OTHER
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Self
 
 import pytest
-from certificates import root
-from emulated_aws import ACCOUNT, KEY_ID, OTHER_REGION, REGION, SUBNET_IDS, ZONES, EmulatedAws
+from support.initialization.certificates import root
+from support.lab.emulated_aws import ACCOUNT, KEY_ID, OTHER_REGION, REGION, SUBNET_IDS, ZONES, EmulatedAws
 
 from hsmctl.lab.aws.cloudhsm import OPERATIONS
 

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 from boto3.session import Session
-from emulated_aws import BotoClient
-from live_lab import LiveLab, until
+from support.lab.emulated_aws import BotoClient
+from support.lab.live_lab import LiveLab, until
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret import Secret
-from hsmctl.lab_client.ports import LabOptions
-from hsmctl.token.ports import Login
+from hsmctl.lab_client.values import LabOptions
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind
 
 

@@ -9,7 +9,7 @@ import pytest
 from botocore import UNSIGNED
 from botocore.awsrequest import AWSRequest
 from botocore.exceptions import ClientError
-from emulated_aws import ANYBODY, REGION, BotoClient, EmulatedAws, add_hsm, backups, claim, cluster, refusal
+from support.lab.emulated_aws import ANYBODY, REGION, BotoClient, EmulatedAws, add_hsm, backups, claim, cluster, refusal
 
 from hsmctl.lab.aws.cbor_protocol import _json
 

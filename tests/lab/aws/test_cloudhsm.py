@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from botocore.awsrequest import AWSRequest
 from botocore.loaders import Loader
-from certificates import csr, public_key, root
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
-from emulated_aws import (
+from support.initialization.certificates import csr, public_key, root
+from support.lab.emulated_aws import (
     ACCOUNT,
     ANYBODY,
     OTHER_REGION,

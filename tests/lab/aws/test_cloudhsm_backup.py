@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from emulated_aws import (
+from support.lab.emulated_aws import (
     ACCOUNT,
     OTHER_REGION,
     REGION,

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from emulated_aws import ANYBODY, EmulatedAws, add_hsm, create, refusal
+from support.lab.emulated_aws import ANYBODY, EmulatedAws, add_hsm, create, refusal
 
 
 def events(aws: EmulatedAws, key: str, value: str, **more: object) -> list[Any]:

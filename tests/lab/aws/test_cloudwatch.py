@@ -4,8 +4,8 @@ from datetime import UTC
 
 import pytest
 
+from hsmctl.cluster.safety_checks import LAB_COUNTS_SPAN
 from hsmctl.lab.aws.cloudwatch import _minute
-from hsmctl.reading_services import LAB_COUNTS_SPAN
 
 MINUTE = 1_800_000_000
 SLOW = 20

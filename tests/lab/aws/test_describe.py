@@ -12,10 +12,10 @@ import pytest
 from boto3.session import Session
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from emulated_aws import KEY_ID, BotoClient
-from lab_networks import CASES, plan
-from network_world import collector
-from world import FakeClock
+from support.lab.emulated_aws import KEY_ID, BotoClient
+from support.lab.lab_networks import CASES, plan
+from support.net.network_world import collector
+from support.world import with_clients
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve
@@ -120,7 +120,7 @@ def explained(wire: Wire, reader: AwsNetwork, place: NetworkPlan) -> tuple[PairR
 
 @pytest.fixture(scope="module")
 def reader(wire: Wire) -> AwsNetwork:
-    return AwsNetwork(wire.client, FakeClock())
+    return AwsNetwork(with_clients(wire.client))
 
 
 @pytest.mark.parametrize("topology", Topology)

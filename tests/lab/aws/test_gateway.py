@@ -14,7 +14,7 @@ import pytest
 from botocore import UNSIGNED
 from botocore.awsrequest import AWSRequest
 from botocore.exceptions import ClientError
-from emulated_aws import ACCOUNT, CONTROL_TOKEN, KEY_ID, EmulatedAws
+from support.lab.emulated_aws import ACCOUNT, CONTROL_TOKEN, KEY_ID, EmulatedAws
 
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.gateway import CONTROL_HEADER, Gateway, GatewayCredentials, serve

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from boto3.session import Session
 from botocore.exceptions import ClientError
-from emulated_aws import (
+from support.lab.emulated_aws import (
     ACCOUNT,
     OTHER_REGION,
     REGION,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
-from emulated_cli import ADMIN, PASSWORD, CliLab, public_pem, sign_tokens
+from support.lab.emulated_cli import ADMIN, PASSWORD, CliLab, public_pem, sign_tokens
 
 from hsmctl.lab.client.cloudhsm_cli import HANDLERS
 from hsmctl.lab.client.command_parser import UsageMessage, parse

@@ -14,16 +14,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import csr, root
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from live_lab import LiveLab, replica, until
+from support.initialization.certificates import csr, root
+from support.lab.live_lab import LiveLab, replica, until
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.secret import Secret
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab_client.ports import LabFault, LabOptions
-from hsmctl.token.ports import Login
+from hsmctl.lab_client.values import LabFault, LabOptions
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind
 
 PASSWORD = "correct horse"

@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from certificates import root
 from cryptography.hazmat.primitives.asymmetric import rsa
-from emulated_cli import PASSWORD, CliLab, approve, public_pem, sign_tokens
+from support.initialization.certificates import root
+from support.lab.emulated_cli import PASSWORD, CliLab, approve, public_pem, sign_tokens
 
 from hsmctl.lab.hsm.policy import Policies
 

@@ -9,24 +9,30 @@ from contextlib import redirect_stderr, redirect_stdout
 from datetime import UTC, datetime
 from pathlib import Path
 
-import certificates
 import pytest
-from approval_files import write_key
-from live_lab import SECONDS, LiveLab
+from support.access.approval_files import write_key
+from support.initialization import certificates
+from support.lab.live_lab import SECONDS, LiveLab
 
-from hsmctl.app import Hsmctl
+from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.mtls import MutualTls
+from hsmctl.access.quorum import Quorums
+from hsmctl.access.user import UserAccounts
+from hsmctl.app.plans import playbook_of
+from hsmctl.app.root import run
 from hsmctl.base.errors import Denied
 from hsmctl.base.evidence import Ok
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings_loader import load as load_settings
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.root import run
-from hsmctl.host.change_preconditions import AdminAccess
-from hsmctl.host.rules.client_level import ClientLevel
+from hsmctl.connection import Connection
+from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role
-from hsmctl.lab_client.ports import LabFault, LabOptions
+from hsmctl.lab_client.values import LabFault, LabOptions
+from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageVerdict
 from hsmctl.token.rules.key import KeyKind
@@ -49,7 +55,7 @@ class RealLab:
         self.live.add(ZONES[1])
         self.environ = {"HSMCTL_LAB_HOME": str(self.live.folder), "HSMCTL_STATE_HOME": str(folder / "state")}
         self.answers = {"password of admin": (self.live.folder / "secrets" / "admin").read_text()}
-        self.hsmctl = Hsmctl(load_settings(Flags(lab=True), self.environ), self.ask)
+        self.hsmctl = Connection(load_settings(Flags(lab=True), self.environ), self.ask)
 
     def ask(self, prompt: str) -> Secret:
         return Secret(self.answers.get(prompt, FRESH))
@@ -60,10 +66,10 @@ class RealLab:
 
     def carry_out(self, plan: Plan) -> None:
         assert plan.unmet == ()
-        assert list(self.hsmctl.operations.apply(plan, self.hsmctl.playbook(plan.noun)))
+        assert list(self.hsmctl.operations.apply(plan, playbook_of(self.hsmctl, plan.noun)))
 
     def verdict(self) -> CoverageVerdict:
-        return self.hsmctl.evidence.check(self.live.cluster(), LEVELS, "app1").verdict
+        return self.hsmctl.use(ClusterChecks).check(self.live.cluster(), LEVELS, "app1").verdict
 
     def checked(self, via: str) -> str:
         """The verdict of `sync check`."""
@@ -89,12 +95,12 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
 
 
 def test_a_host_that_was_never_set_up_is_set_up(lab: RealLab) -> None:
-    client, cluster = lab.hsmctl.client, lab.live.cluster()
+    client, cluster = lab.hsmctl.use(ClientSetups), lab.live.cluster()
 
     def wrong() -> set[str]:
         ((_, outcome),) = client.check(cluster, ["app1"], seconds=SECONDS)
         assert isinstance(outcome, Ok)
-        return {finding.what for finding in outcome.value if finding.level is ClientLevel.BAD}
+        return {finding.what for finding in outcome.value if finding.level is FindingLevel.BAD}
 
     assert "addresses" in wrong()
     lab.carry_out(client.plan_configure(cluster, "app1"))
@@ -126,7 +132,7 @@ def test_an_attribute_is_set_and_a_key_shared_on_every_node(lab: RealLab) -> Non
 
 def test_a_user_is_made_on_every_node(lab: RealLab) -> None:
     cluster = lab.live.cluster()
-    lab.carry_out(lab.hsmctl.user.plan_create(cluster, lab.way, "alice", Role.CRYPTO_USER))
+    lab.carry_out(lab.hsmctl.use(UserAccounts).plan_create(cluster, lab.way, "alice", Role.CRYPTO_USER))
     assert lab.on_nodes("alice") == [("crypto-user", 0, False)] * 2
     assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
 
@@ -138,7 +144,7 @@ def test_drift_is_reported_and_repaired_and_the_nodes_agree(lab: RealLab, fault:
     injected = lab.live.program.inject(LabFault(name=fault, hsm=hsm, user="ops_cu"), None)
     assert lab.on_nodes("ops_cu") != before
     assert lab.verdict() is CoverageVerdict.NOT_IN_SYNC
-    lab.carry_out(lab.hsmctl.user.plan_repair(lab.live.cluster(), lab.way, "ops_cu", Role.CRYPTO_USER))
+    lab.carry_out(lab.hsmctl.use(UserAccounts).plan_repair(lab.live.cluster(), lab.way, "ops_cu", Role.CRYPTO_USER))
     lab.live.program.clear(injected.fault_id)
     assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
     assert lab.on_nodes("ops_cu") == [("crypto-user", 0, False)] * 2
@@ -148,19 +154,19 @@ def test_a_registration_that_differs_is_mended_by_registering_again(lab: RealLab
     cluster, hsm = lab.live.cluster(), lab.live.hsms()[0].hsm_id
     injected = lab.live.program.inject(LabFault(name="user-quorum", hsm=hsm, user="admin"), None)
     assert lab.verdict() is CoverageVerdict.NOT_IN_SYNC
-    lab.carry_out(lab.hsmctl.quorum.plan_register(cluster, lab.way, str(write_key(tmp_path / "admin.pem"))))
+    lab.carry_out(lab.hsmctl.use(Quorums).plan_register(cluster, lab.way, str(write_key(tmp_path / "admin.pem"))))
     assert lab.verdict() is CoverageVerdict.NO_DIFFERENCE_SEEN
     lab.live.program.clear(injected.fault_id)
 
 
 def test_policies_that_differ_are_reported_and_repaired(lab: RealLab, tmp_path: Path) -> None:
-    hsm, cluster, facade = lab.live.hsms()[0].hsm_id, lab.live.cluster(), lab.hsmctl
+    hsm, cluster, connection = lab.live.hsms()[0].hsm_id, lab.live.cluster(), lab.hsmctl
     anchor = tmp_path / "clients.pem"
     anchor.write_text(certificates.root("clients", datetime.now(UTC)).pem)
-    lab.carry_out(facade.mtls.plan_register(cluster, lab.way, str(anchor)))
+    lab.carry_out(connection.use(MutualTls).plan_register(cluster, lab.way, str(anchor)))
     repairs: dict[str, Callable[[], Plan]] = {
-        "quorum-value": lambda: facade.quorum.plan_set(cluster, lab.way, QuorumTopic.USER, 0),
-        "anchor-missing": lambda: facade.mtls.plan_register(cluster, lab.way, str(anchor)),
+        "quorum-value": lambda: connection.use(Quorums).plan_set(cluster, lab.way, QuorumTopic.USER, 0),
+        "anchor-missing": lambda: connection.use(MutualTls).plan_register(cluster, lab.way, str(anchor)),
     }
     for fault, repair in repairs.items():
         injected = lab.live.program.inject(LabFault(name=fault, hsm=hsm), None)
@@ -171,9 +177,9 @@ def test_policies_that_differ_are_reported_and_repaired(lab: RealLab, tmp_path: 
 
 
 def test_an_outdated_client_configuration_is_found_before_any_change(lab: RealLab) -> None:
-    cluster, client = lab.live.cluster(), lab.hsmctl.client
+    cluster, client = lab.live.cluster(), lab.hsmctl.use(ClientSetups)
     injected = lab.live.program.inject(LabFault(name="client-stale", hsm=lab.live.hsms()[0].hsm_id), None)
-    plan = lab.hsmctl.user.plan_create(cluster, lab.way, "bob", Role.CRYPTO_USER)
+    plan = lab.hsmctl.use(UserAccounts).plan_create(cluster, lab.way, "bob", Role.CRYPTO_USER)
     assert {each.key for each in plan.unmet} == {"every-hsm-connected", "addresses-configured"}
     assert lab.verdict() is CoverageVerdict.INCOMPLETE
     lab.carry_out(client.plan_configure(cluster, "app1"))
@@ -184,10 +190,10 @@ def test_an_outdated_client_configuration_is_found_before_any_change(lab: RealLa
 def test_a_wrong_password_costs_one_attempt(lab: RealLab) -> None:
     wrong = {"password of alice": "no such password"}
     for _ in range(2):
-        facade = Hsmctl(lab.hsmctl.settings, lambda prompt: Secret(wrong.get(prompt, "no such password")))
-        plan = facade.user.plan_password(lab.live.cluster(), lab.way, "alice")
+        connection = Connection(lab.hsmctl.settings, lambda prompt: Secret(wrong.get(prompt, "no such password")))
+        plan = connection.use(UserAccounts).plan_password(lab.live.cluster(), lab.way, "alice")
         with pytest.raises(Denied):
-            list(facade.operations.apply(plan, facade.playbook("user")))
+            list(connection.operations.apply(plan, playbook_of(connection, "user")))
     assert sum(failures for _, failures, _ in filter(None, lab.on_nodes("admin"))) == 1
 
 

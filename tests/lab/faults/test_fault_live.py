@@ -8,15 +8,15 @@ from itertools import product
 from typing import Any
 
 import pytest
-from key_faults import CUT, KINDS, LABELS, LATE, MAKER, Bend, Named, expected, named
-from live_lab import LiveLab, replica, until
+from support.lab.key_faults import CUT, KINDS, LABELS, LATE, MAKER, Bend, Named, expected, named
+from support.lab.live_lab import LiveLab, replica, until
 
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.lab import commands
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab_client.ports import LabOptions
+from hsmctl.lab_client.values import LabOptions
 from hsmctl.sync.rules.comparison import compare
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.replica import Reading

@@ -5,13 +5,13 @@ from __future__ import annotations
 from itertools import product
 
 import pytest
-from key_faults import CUT, KINDS, LABELS, LATE, TOKEN_KEY, Bend, base, expected, named, readings
+from support.lab.key_faults import CUT, KINDS, LABELS, LATE, TOKEN_KEY, Bend, base, expected, named, readings
 
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.faults.key import edited, edits, labelled
 from hsmctl.lab.hsm.key_value import decrypted
 from hsmctl.lab.hsm.object_file import CKA_MODULUS, CKA_VALUE, Attribute, Kind, StoredObject
-from hsmctl.sync.rules.compared_key import Cell
+from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.comparison import SyncVerdict, compare
 
 HSMS = ("a", "b", "c", "d", "e")

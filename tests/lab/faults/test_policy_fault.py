@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from emulated_cli import CliLab
+from support.lab.emulated_cli import CliLab
 
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.client.configuration_file import read, select_cluster, server_entries, write

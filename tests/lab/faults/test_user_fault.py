@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from emulated_cli import PASSWORD, CliLab
+from support.lab.emulated_cli import PASSWORD, CliLab
 
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 from hsmctl.lab.faults.user import UserFaults

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from live_lab import until
-from lone_hsm import ADDRESS, PASSWORD, Running
+from support.lab.live_lab import until
+from support.lab.lone_hsm import ADDRESS, PASSWORD, Running
 
 from hsmctl.base.errors import Denied, DeviceError, PinRefused, Unreachable
 from hsmctl.lab import folder_owner

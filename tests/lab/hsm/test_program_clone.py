@@ -13,10 +13,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.serialization import load_der_public_key
-from live_lab import LiveLab, until
+from support.lab.live_lab import LiveLab, until
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.lab_client.ports import CloneUser, LabOptions
+from hsmctl.lab_client.values import CloneUser, LabOptions
 from hsmctl.token.rules.key import KeyKind
 
 LIBP11_PIN = 32

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from live_lab import SECONDS, LiveLab, replica
+from support.lab.live_lab import SECONDS, LiveLab, replica
 
-from hsmctl.cli.root import run
+from hsmctl.app.root import run
 from hsmctl.lab import commands
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.folder import LabFolder
@@ -24,7 +24,7 @@ from hsmctl.lab.hsm.object_file import Kind, parse
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.seed_keys import seed_specs
 from hsmctl.lab.hsm.softhsm import object_files, remove_object
-from hsmctl.lab_client.ports import LabOptions
+from hsmctl.lab_client.values import LabOptions
 from hsmctl.token.rules.key import PAIRED, KeyKind, KeySpec
 
 CKA_CLASS = 0

@@ -8,7 +8,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from live_lab import until
+from support.lab.live_lab import until
 
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.object_file import Attribute, Kind, StoredObject, serialize

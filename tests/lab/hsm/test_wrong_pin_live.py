@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from live_lab import LiveLab
+from support.lab.live_lab import LiveLab
 
+from hsmctl.app.root import run
 from hsmctl.base.private_files import write_private
-from hsmctl.cli.root import run
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.user import HsmUsers
-from hsmctl.lab_client.ports import LabOptions
+from hsmctl.lab_client.values import LabOptions
 
 
 @pytest.fixture

@@ -12,24 +12,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from live_lab import LiveLab, until
-from world import NoCache
+from support.lab.live_lab import LiveLab, until
 
-from hsmctl.app import Hsmctl
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings_loader import load as load_settings
+from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.lab.network.address_plan import SECRET
-from hsmctl.lab_client.ports import LabFault, LabOptions
-from hsmctl.net.collect import NetCollectService
+from hsmctl.lab_client.values import LabFault, LabOptions
+from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import explain, load
-from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.probe import Patience, TlsProber
-from hsmctl.net.probe import ProbeService
+from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.endpoint import parse_client
 from hsmctl.net.rules.finding import NetVerdict
 
@@ -45,7 +43,7 @@ class NetLab:
         self.live.create()
         self.live.add(ZONES[1])
         environ = {"HSMCTL_LAB_HOME": str(self.live.folder), "HSMCTL_STATE_HOME": str(folder / "state")}
-        self.hsmctl = Hsmctl(load_settings(Flags(lab=True), environ), ask=lambda _: Secret(""))
+        self.hsmctl = Connection(load_settings(Flags(lab=True), environ), ask=lambda _: Secret(""))
 
     def inject(self, name: str, zone: str = "") -> LabFault:
         """Inject a fault, optionally into the HSM of a zone; returns it."""
@@ -58,12 +56,7 @@ class NetLab:
     def explained(self) -> dict[str, tuple[NetVerdict, set[str]]]:
         """The verdict and finding codes for each zone."""
         hsmctl, cluster = self.hsmctl, self.live.cluster()
-        collector = NetCollectService(
-            clock=hsmctl.clock,
-            identity=hsmctl.aws.identity(hsmctl.context.account_id),
-            reader=AwsNetwork(hsmctl.aws.client, hsmctl.clock),
-            cache=NoCache(),
-        )
+        collector = hsmctl.use(NetCollector)
         clients = tuple(parse_client(entry.source) for entry in hsmctl.context.clients if entry.source)
         found = collector.collect(Endpoints(cluster=cluster, clients=clients))
         assert found.holes == ()
@@ -76,7 +69,8 @@ class NetLab:
         """The result of probing from the client host, for each zone."""
         hsmctl, cluster = self.hsmctl, self.live.cluster()
         prober = TlsProber(hsmctl.clock, hsmctl.context.customer_ca, Patience(open=0.5, losses=1))
-        probes = ProbeService(clock=hsmctl.clock, hosts=hsmctl.hosts, prober=prober)
+        hsmctl.outside[TlsProber] = prober
+        probes = hsmctl.use(NetProbes)
         names = [entry.name for entry in hsmctl.context.clients if entry.host]
         zones = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
         met = {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from lab_networks import CASES, plan
+from support.lab.lab_networks import CASES, plan
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import Conflict, UsageError
@@ -12,10 +12,9 @@ from hsmctl.lab.faults.network import NET_FAULTS, check_possible, with_faults
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology
 from hsmctl.lab.network.lab_network import CERTIFICATE
 from hsmctl.lab.network.topology import healthy_network
-from hsmctl.lab_client.ports import LAB_NETWORKS
+from hsmctl.lab_client.values import LAB_NETWORKS
 from hsmctl.net.rules.explain import Question, explain
-from hsmctl.net.rules.finding import NetVerdict, PairResult
-from hsmctl.net.rules.finding_code import FindingCode, NetSeverity
+from hsmctl.net.rules.finding import FindingCode, NetSeverity, NetVerdict, PairResult
 from hsmctl.net.rules.snapshot import read_snapshot
 
 

@@ -1,0 +1,27 @@
+"""The kinds of steps in the plans of this area."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class AccessAction(StrEnum):
+    """The steps that change users, quorum values, mutual TLS and client hosts; the journal stores these words."""
+
+    CREATE_USER = "create-user"
+    DELETE_USER = "delete-user"
+    CHANGE_PASSWORD = "change-password"  # noqa: S105 - an action, not a password
+    ENROL_MFA = "enrol-mfa"
+    REMOVE_MFA = "remove-mfa"
+    CHECK_USER = "check-user"
+    REGISTER_APPROVER = "register-approver"
+    SET_QUORUM = "set-quorum-value"
+    DELETE_TOKENS = "delete-quorum-tokens"
+    REGISTER_ANCHOR = "register-trust-anchor"
+    DEREGISTER_ANCHOR = "deregister-trust-anchor"
+    CHECK_ANCHOR = "check-trust-anchor"
+    SET_ENFORCEMENT = "set-mtls-enforcement"
+    CONFIGURE_CLIENT = "configure-client"
+    INSTALL_CA = "install-customer-ca"
+    CLOSE_FILE = "close-client-file"
+    CHECK_CLIENT = "check-client"

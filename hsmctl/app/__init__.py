@@ -1,0 +1,1 @@
+"""The command tree, and the commands that know every area."""

@@ -1,0 +1,358 @@
+"""`config`: find, show, check and create the configuration file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, fields
+from importlib import import_module
+from pathlib import Path
+
+import click
+
+from hsmctl.base.errors import Conflict, ExitCode, explained
+from hsmctl.base.marks import Mark
+from hsmctl.base.private_files import write_private
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Settings, Ui
+from hsmctl.base.settings_check import problems
+from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings_lines import key_lines, line_of
+from hsmctl.base.settings_loader import LAB, VARIABLES, config_path, config_text, read, read_ui
+from hsmctl.base.settings_values import nearest
+from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import Completed
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import details
+from hsmctl.cli.verb import Noun, verb
+from hsmctl.cli.view import Page, View
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfigProblem:
+    """One setting that would make a later command fail."""
+
+    key: str
+    line: int | None
+    why: str
+    fix: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfigChecked:
+    """A configuration file that can be read, and what would make later commands fail."""
+
+    path: str
+    exists: bool
+    contexts: tuple[str, ...]
+    problems: tuple[ConfigProblem, ...]
+
+
+@verb("check", "hsmctl config check")
+def check(session: Session) -> int:
+    """Check the configuration file, and the files, programs and AWS profiles that it names.
+
+    Exit 1 if a later command would fail. Nothing is sent to AWS or an HSM.
+    """
+    where = config_path(session.environ)
+    contexts = read(where)
+    found = [
+        (f"context.{name}.{problem.key}", problem.why, problem.fix)
+        for name, context in contexts.items()
+        for problem in problems(context, session.environ)
+    ]
+    lines = key_lines(config_text(where))
+    rows = [
+        ConfigProblem(key=key, line=line_of(key, lines), why=why, fix=fix or None)
+        for key, why, fix in (*found, *_ui_problems(read_ui(where)), *_variable_problems(session.environ, contexts))
+    ]
+    checked = ConfigChecked(path=str(where), exists=where.exists(), contexts=tuple(contexts), problems=tuple(rows))
+    return session.show_local(CHECK, checked, code=ExitCode.NO if rows else ExitCode.OK)
+
+
+def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:
+    """What the terminal UI would refuse; it is imported only if the file has settings for it."""
+    if ui.theme or ui.keys:
+        for key, error in import_module("hsmctl.screens").invalid_settings(ui):
+            yield key, str(error), 'theme = "hsmctl"' if key == "ui.theme" else error.hint
+
+
+def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> Iterator[tuple[str, str, str]]:
+    """What is wrong with the environment variables of hsmctl."""
+    where, context = config_path(environ), environ.get("HSMCTL_CONTEXT")
+    if environ.get("HSMCTL_CONFIG") and not where.exists():
+        yield "HSMCTL_CONFIG", f"there is no file {where}", "hsmctl config init"
+    if context and context not in (LAB, *contexts):
+        yield "HSMCTL_CONTEXT", f"there is no context {context}", nearest(context, contexts) or "unset HSMCTL_CONTEXT"
+    for name in environ:
+        if name.startswith("HSMCTL_") and name not in VARIABLES and (hint := nearest(name, VARIABLES)):
+            yield name, "hsmctl does not read this variable", hint
+
+
+def _check_lines(checked: ConfigChecked, _: Page) -> Iterator[str]:
+    if checked.exists:
+        mark = Mark.BAD if checked.problems else Mark.PROVED
+        found = counted(len(checked.problems), "problem") if checked.problems else "no errors"
+        yield f"{mark.glyph} {checked.path} has {found}"
+        yield f"  contexts: {', '.join(checked.contexts) or 'none'}"
+    elif not checked.problems:
+        yield f"{Mark.ATTENTION.glyph} {checked.path} does not exist: hsmctl config init"
+    for problem in checked.problems:
+        yield f"{Mark.BAD.glyph} {f'line {problem.line}: ' if problem.line else ''}{problem.key}: {problem.why}"
+        if problem.fix:
+            yield f"  fix: {problem.fix}"
+
+
+CHECK: View[ConfigChecked] = View(
+    schema="config.check@1",
+    document=ConfigChecked,
+    lines=_check_lines,
+    names=lambda checked: checked.contexts,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TokenSettings:
+    """One PKCS#11 token of a context."""
+
+    name: str
+    module: str
+    label: str
+    serial: str
+    slot: int | None
+    environment: Mapping[str, str]
+    host: str
+    """Client host on which the library is; empty for this machine."""
+    cluster: str
+    site: str
+    user: str
+    password: str | None
+    """Source of the password, never the password."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientSettings:
+    """One client host of a context."""
+
+    name: str
+    host: str | None
+    user: str | None
+    port: int | None
+    source: str | None
+    """Instance, interface, address or prefix in AWS."""
+    cli: str | None
+    """Path of cloudhsm-cli on the host; null is the default below /opt/cloudhsm/bin."""
+    config_folder: str | None
+    """Folder of its configuration; null is /opt/cloudhsm/etc."""
+    sudo: bool = False
+    """Whether its files are changed with sudo."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ContextDetails:
+    """The current context, including options and environment variables."""
+
+    name: str | None
+    kind: str
+    profile: str | None
+    region: str | None
+    endpoint_url: str | None
+    account_id: str | None
+    clusters: tuple[str, ...]
+    user: str | None
+    password: str | None
+    """Source of the password, never the password."""
+    customer_ca: str | None
+    hardware_roots: tuple[str, ...]
+    subnets: Mapping[str, str]
+    tokens: tuple[TokenSettings, ...]
+    clients: tuple[ClientSettings, ...]
+    ssh_config: str | None
+    deep_allow: tuple[str, ...]
+    state: str | None
+    """The shared state of a team."""
+    protect: bool
+    read_only: bool
+    price_per_hour: str | None
+    """USD per HSM, a decimal number as text."""
+    config: str
+    state_folder: str
+    lab_home: str
+
+
+@verb("show", "hsmctl config show", "hsmctl -c prod config show -o json")
+def show(session: Session) -> int:
+    """Show the current context; for secrets only their source."""
+    return session.show(SHOW, _details(session.connection.settings, config_path(session.environ)))
+
+
+def _details(settings: Settings, config: Path) -> ContextDetails:
+    context = settings.context
+    return ContextDetails(
+        name=context.name or None,
+        kind=context.kind,
+        profile=context.profile,
+        region=context.region,
+        endpoint_url=context.endpoint_url,
+        account_id=context.account_id,
+        clusters=context.clusters,
+        user=context.user or None,
+        password=_place(context.password),
+        customer_ca=str(context.customer_ca) if context.customer_ca else None,
+        hardware_roots=tuple(map(str, context.hardware_roots)),
+        subnets=context.subnets,
+        tokens=tuple(map(_token, context.tokens)),
+        clients=tuple(map(_client, context.clients)),
+        ssh_config=str(context.ssh_config) if context.ssh_config else None,
+        deep_allow=context.deep_allow,
+        state=str(context.state) if context.state else None,
+        protect=context.protect,
+        read_only=context.read_only,
+        price_per_hour=None if context.price_per_hour is None else str(context.price_per_hour),
+        config=str(config),
+        state_folder=str(settings.state_folder),
+        lab_home=str(settings.lab_home),
+    )
+
+
+def _token(entry: TokenEntry) -> TokenSettings:
+    values = {each.name: getattr(entry, each.name) for each in fields(entry)}
+    return TokenSettings(**{**values, "password": _place(entry.password)})
+
+
+def _client(entry: ClientEntry) -> ClientSettings:
+    return ClientSettings(
+        name=entry.name,
+        host=entry.host or None,
+        user=entry.user or None,
+        port=entry.port,
+        source=entry.source or None,
+        cli=entry.cli or None,
+        config_folder=entry.config_folder or None,
+        sudo=entry.sudo,
+    )
+
+
+def _place(source: Source | None) -> str | None:
+    """The source of a secret as text; of a command only the program, because its arguments may be secret."""
+    if source is None:
+        return None
+    where = source.where[:1] if source.kind is SourceKind.COMMAND else source.where
+    return " ".join([source.kind, *where])
+
+
+def _show_lines(context: ContextDetails, _: Page) -> list[str]:
+    """Every field that has a value, one per line, under its name in the configuration file."""
+    return details([(field.name, _value(getattr(context, field.name))) for field in fields(context)])
+
+
+def _value(value: object) -> str:
+    match value:
+        case None | False:
+            return ""
+        case True:
+            return "true"
+        case TokenSettings() | ClientSettings():
+            return value.name
+        case Mapping():
+            return " ".join(f"{name}={each}" for name, each in value.items())
+        case tuple():
+            return " ".join(map(_value, value))
+    return str(value)
+
+
+SHOW: View[ContextDetails] = View(
+    schema="config.show@1",
+    document=ContextDetails,
+    lines=_show_lines,
+    names=lambda context: [context.name or ""],
+)
+
+
+EXAMPLE = """\
+# The contexts of hsmctl. Unknown keys are errors; check this file with `hsmctl config check`.
+# default_context = "prod"
+
+# [ui]
+# theme = "hsmctl-contrast"             # list the themes with :theme in hsmctl ui
+# keys = { refresh = "f5" }             # command name to key; press ? to list them
+
+# [context.prod]
+# profile = "prod"                      # AWS profile, as in the AWS CLI
+# region = "eu-central-1"
+# account_id = "111122223333"           # checks and changes are refused in any other account
+# clusters = ["cluster-a2b3c4d5e6f"]
+# user = "ops_check"                    # crypto user that reads the keys
+# password = { keyring = ["hsmctl", "ops_check"] }
+#            # or { prompt = true }, { file = "…" }, { fd = 3 }, { command = ["pass", "hsm/ops_check"] }
+# customer_ca = "customerCA.crt"
+# deep_allow = ["app-*"]                # labels of the keys that sync check --deep may use
+# canary = true                         # sync canary may create keys, as a user without other keys
+# protect = true                        # changes need --break-glass REASON
+# price_per_hour = 1.60                 # USD per HSM
+#
+# [[context.prod.tokens]]               # a PKCS#11 token to compare
+# name = "onprem-1"
+# module = "/usr/lib/softhsm/libsofthsm2.so"
+# label = "prod"
+# password = { file = "onprem-1.pin" }  # mode 600; contains only the PIN
+# environment = { SOFTHSM2_CONF = "/etc/softhsm2-prod.conf" }
+#            # instead of label: serial = "…" or slot = 0. site = "Frankfurt" is shown in tables.
+#            # user = "ops_check" and cluster = "cluster-…" for the PKCS#11 library of CloudHSM only.
+#            # host = "app1" for a library on that client host; hsmctl runs its agent there during a check
+#
+# [[context.prod.clients]]              # a host that uses the HSMs, for net and client commands
+# name = "app1"
+# host = "app1.internal"                # SSH host; user and port as in ~/.ssh/config
+# source = "i-0a1b2c3d4e5f60718"        # instance, interface, address or prefix in AWS
+# cli = "/opt/cloudhsm/bin/cloudhsm-cli"
+# config_folder = "/opt/cloudhsm/etc"
+# sudo = true                           # change the client's files with sudo -n: the login is not root
+"""
+
+
+@verb("path", "hsmctl config path")
+def path(session: Session) -> int:
+    """Print the path of the configuration file."""
+    return session.show_local(PATH, str(config_path(session.environ)))
+
+
+@verb("init", "hsmctl config init")
+def init(session: Session) -> int:
+    """Create a configuration file with examples as comments; an existing file is never changed."""
+    where = config_path(session.environ)
+    if where.exists() or where.is_symlink():
+        raise Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
+    with explained(where, "written"):
+        write_private(where, EXAMPLE.encode())
+    session.out.say("created; remove the # in front of the lines that you need")
+    return session.show_local(INIT, str(where))
+
+
+@verb("use-context", "hsmctl config use-context prod")
+@click.argument("name", metavar="CONTEXT", type=Completed("default context"))
+def use_context(session: Session, name: str) -> int:
+    """Set the default context in the configuration file."""
+    from hsmctl.base.settings_default import set_default_context
+
+    set_default_context(config_path(session.environ), name)
+    chosen = session.environ.get("HSMCTL_CONTEXT", name)
+    if chosen != name:
+        session.out.say(f"warning: this shell still uses {chosen}, because HSMCTL_CONTEXT is set")
+    return session.show_local(USE_CONTEXT, name)
+
+
+noun = Noun("config", "Show, check and create the configuration file.", path, show, check, init, use_context)
+
+
+def _path_view(schema: str) -> View[str]:
+    return View(schema=schema, document=str, lines=lambda where, _: [where], names=lambda where: [where])
+
+
+PATH = _path_view("config.path@1")
+INIT = _path_view("config.init@1")
+USE_CONTEXT: View[str] = View(
+    schema="config.use-context@1",
+    document=str,
+    lines=lambda name, _: [f"the default context is {name}"],
+    names=lambda name: [name],
+)

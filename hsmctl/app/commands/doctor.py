@@ -1,0 +1,234 @@
+"""`doctor`: check the installation of hsmctl on this machine, with a next step for each problem."""
+
+from __future__ import annotations
+
+import re
+import stat
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from hsmctl.base.errors import ExitCode, HsmctlError
+from hsmctl.base.extras import install_command, packages, system_install_command
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings_loader import config_path, read
+from hsmctl.base.text_format import shell_word
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.lab_client.lab import LabRunner
+
+if TYPE_CHECKING:
+    from hsmctl.state.io.state_check import StateProblem
+
+SOFTHSM_FOLDERS = (
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/lib/x86_64-linux-gnu",
+    "/usr/lib/aarch64-linux-gnu",
+    "/usr/local/lib",
+)
+"""Folders in which distributions install SoftHSM; the lab searches the same ones."""
+_HOMEBREW = "/opt/homebrew/lib"
+"""Homebrew's folder on Apple silicon; on Intel it is /usr/local/lib."""
+
+
+_MARKS = {FindingLevel.OK: Mark.PROVED, FindingLevel.WARN: Mark.ATTENTION, FindingLevel.BAD: Mark.BAD}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckResult:
+    """One check and its result."""
+
+    level: FindingLevel
+    what: str
+    says: str
+    next_step: str | None = None
+
+
+@verb("doctor", "hsmctl doctor", "hsmctl -c prod doctor -o json", "hsmctl doctor --repair")
+@click.option(
+    "--repair", is_flag=True, help="Close state files to other users; stop warning of damaged lines of the journal."
+)
+def noun(session: Session, *, repair: bool) -> int:
+    """Check the installation, configuration, state and lab on this machine; exit 1 if something is broken."""
+    if repair:
+        _repair(session)
+    findings = tuple(_looked_at(session))
+    bad = any(finding.level is FindingLevel.BAD for finding in findings)
+    return session.show_local(VIEW, findings, code=ExitCode.NO if bad else ExitCode.OK)
+
+
+def _looked_at(session: Session) -> Iterator[CheckResult]:
+    yield _python()
+    yield _softhsm(session.environ)
+    if _has_lab():
+        yield _lab_extra()
+    yield _guarded("configuration", lambda: _configuration(config_path(session.environ)))
+    yield from _state(session)
+    yield _guarded("context", lambda: _context(session))
+    yield _guarded("lab", lambda: _lab(session))
+
+
+def _has_lab() -> bool:
+    """Whether the lab can run on this system."""
+    return sys.platform == "linux"
+
+
+def _guarded(what: str, look: Callable[[], CheckResult]) -> CheckResult:
+    """The result of the check, or the error that it raised."""
+    try:
+        return look()
+    except HsmctlError as error:
+        return CheckResult(level=FindingLevel.BAD, what=what, says=str(error), next_step=error.hint or None)
+
+
+def _python() -> CheckResult:
+    version = ".".join(map(str, sys.version_info[:3]))
+    return CheckResult(level=FindingLevel.OK, what="python", says=f"{version} in {sys.prefix}")
+
+
+def _softhsm(environ: Mapping[str, str]) -> CheckResult:
+    named = environ.get("HSMCTL_SOFTHSM")
+    folders = SOFTHSM_FOLDERS if _has_lab() else (_HOMEBREW, *SOFTHSM_FOLDERS)
+    places = [Path(named)] if named else [Path(folder, "softhsm", "libsofthsm2.so") for folder in folders]
+    found = next((path for path in places if path.is_file()), None)
+    if found:
+        return CheckResult(level=FindingLevel.OK, what="softhsm", says=str(found))
+    use = "only the lab needs it" if _has_lab() else "needed only to try the key commands on a software token"
+    says = f"no file {named} (HSMCTL_SOFTHSM)" if named else f"not installed; {use}"
+    step = system_install_command(apt="softhsm2", brew="softhsm")
+    return CheckResult(level=FindingLevel.WARN, what="softhsm", says=says, next_step=step)
+
+
+def _lab_extra() -> CheckResult:
+    """Whether the packages of the extra `lab` are installed, as the metadata of hsmctl lists them."""
+    missing = [name for name in (re.split(r"[^\w.-]", each)[0] for each in packages("lab")) if not _installed(name)]
+    if missing:
+        says = f"{', '.join(missing)} not installed; only the lab needs it"
+        return CheckResult(level=FindingLevel.WARN, what="extra lab", says=says, next_step=install_command("lab"))
+    return CheckResult(level=FindingLevel.OK, what="extra lab", says="installed")
+
+
+def _installed(name: str) -> bool:
+    from importlib import metadata
+
+    try:
+        return bool(metadata.version(name))
+    except metadata.PackageNotFoundError:
+        return False
+
+
+def _configuration(path: Path) -> CheckResult:
+    if not path.exists():
+        step = "hsmctl config init"
+        return CheckResult(level=FindingLevel.OK, what="configuration", says=f"none at {path}", next_step=step)
+    if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        # The file can name commands that hsmctl runs.
+        says, step = f"other users can write {path}", f"chmod go-w {shell_word(path)}"
+        return CheckResult(level=FindingLevel.BAD, what="configuration", says=says, next_step=step)
+    return CheckResult(
+        level=FindingLevel.OK, what="configuration", says=f"{path}: {', '.join(read(path)) or 'no context'}"
+    )
+
+
+def _state(session: Session) -> Iterator[CheckResult]:
+    """The state folder, and each problem of its files."""
+    what, folder = "state folder", session.without_context.settings.state_folder
+    problems = _state_problems(session)
+    for each in problems:
+        yield CheckResult(level=FindingLevel.BAD, what=what, says=each.says, next_step=each.next_step)
+    if not problems:
+        says = str(folder) if folder.exists() else f"{folder} will be created when needed"
+        yield CheckResult(level=FindingLevel.OK, what=what, says=says)
+
+
+def _state_problems(session: Session) -> tuple[StateProblem, ...]:
+    from hsmctl.state.io.state_check import state_problems
+
+    without_context = session.without_context
+    folder = without_context.settings.state_folder
+    return (
+        tuple(state_problems(folder, without_context.clock, partial(_read_state, session))) if folder.exists() else ()
+    )
+
+
+def _read_state(session: Session, path: Path) -> None:
+    """Read a file of the state folder as the commands that use it do."""
+    from hsmctl.state.io.hold_files import parse_hold
+    from hsmctl.token.io.pin_breaker import KEY_BYTES
+
+    connection = session.without_context
+    if path.parent.name == "holds":
+        parse_hold(path.read_bytes(), str(path))
+    elif path.name == "breaker.json":
+        connection.breaker.refused()
+    elif path.name == "ceremony.json":
+        connection.initializations.load(path.parent.name)
+    elif path.name == "history.sqlite":
+        connection.history.checks(None, connection.clock.now() - timedelta(days=7))
+    elif path.name == "breaker.key" and path.stat().st_size != KEY_BYTES:
+        raise ValueError("wrong length")
+    elif path.suffix == ".pem" and "-----END " not in path.read_text():
+        raise ValueError("cut off")
+
+
+def _repair(session: Session) -> None:
+    """Repair what can be repaired without losing anything, and say so."""
+    for problem in _state_problems(session):
+        if problem.repair:
+            problem.repair()
+            session.out.say(f"repaired: {problem.says}")
+
+
+def _context(session: Session) -> CheckResult:
+    """The current context and the identity that AWS reports for it."""
+    context = session.connection.context
+    if not context.name:
+        step = "--context NAME or --lab"
+        return CheckResult(
+            level=FindingLevel.OK, what="context", says="none chosen; AWS credentials not checked", next_step=step
+        )
+    caller = session.connection.aws.identity(context.account_id).caller()
+    return CheckResult(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")
+
+
+def _lab(session: Session) -> CheckResult:
+    if not _has_lab():
+        return CheckResult(level=FindingLevel.OK, what="lab", says="not available; it needs Linux")
+    status = session.without_context.use(LabRunner).status()
+    if status.healthy:
+        says = f"running in {status.folder} with {len(status.nodes)} HSMs"
+        return CheckResult(level=FindingLevel.OK, what="lab", says=says)
+    if status.running:
+        says = f"something is broken in {status.folder}"
+        return CheckResult(level=FindingLevel.BAD, what="lab", says=says, next_step="hsmctl lab up")
+    return CheckResult(level=FindingLevel.OK, what="lab", says="not running", next_step="hsmctl lab up")
+
+
+def _lines(findings: tuple[CheckResult, ...], page: Page) -> list[str]:
+    columns: tuple[Column[CheckResult], ...] = (
+        Column(title="", cell=lambda row: _MARKS[row.level].glyph),
+        Column(title="", cell=lambda row: row.level),
+        Column(title="CHECK", cell=lambda row: row.what),
+        Column(title="RESULT", cell=lambda row: row.says),
+        Column(title="NEXT STEP", cell=lambda row: row.next_step or ""),
+    )
+    return table(columns, findings, wide=page.wide, width=page.width)
+
+
+VIEW: View[tuple[CheckResult, ...]] = View(
+    schema="doctor.check@1",
+    document=tuple[CheckResult, ...],
+    lines=_lines,
+    names=lambda findings: [finding.what for finding in findings if finding.level is not FindingLevel.OK],
+    items=lambda findings: findings,
+)

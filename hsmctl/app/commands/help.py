@@ -1,0 +1,123 @@
+"""`help`: the pages of the manual, the help texts of commands, and the JSON schemas of answers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings_values import nearest
+from hsmctl.cli.manual import _PACKAGE, MANUAL, _write, show_page
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+
+SCHEMAS = _PACKAGE / "schemas"
+_SCHEMA = "schema"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Topic:
+    """One page of the manual."""
+
+    topic: str
+    title: str
+    says: str
+    """The question that the page answers, in one sentence."""
+
+
+@verb("help", "hsmctl help", "hsmctl help sync check", "hsmctl help schema cluster.list", limit="")
+@click.argument("topic", nargs=-1)
+def noun(session: Session, topic: tuple[str, ...]) -> int:
+    """Show a page of the manual, the help of a command, or the JSON schema of an answer.
+
+    Without a topic, list the pages. `help schema` lists the schemas.
+    """
+    match topic:
+        case ():
+            return session.show_local(TOPICS, topics(MANUAL))
+        case ("schema",):
+            return session.show_local(SCHEMA_NAMES, schema_names(SCHEMAS))
+        case ("schema", name):
+            return _write(session, schema(SCHEMAS, name))
+        case (name,) if name in (page.topic for page in topics(MANUAL)):
+            return show_page(session, name)
+    return _write(session, _help_of_command(topic))
+
+
+def topics(folder: Path) -> tuple[Topic, ...]:
+    """The pages of the manual by name: a page begins with `# Title` and a paragraph of one sentence."""
+    return tuple(_topic(path) for path in sorted(folder.glob("*.md")))
+
+
+def schema_names(folder: Path) -> tuple[str, ...]:
+    """The names of the schemas, such as `cluster.list@1`."""
+    return tuple(sorted(path.stem for path in folder.glob("*.json")))
+
+
+def schema(folder: Path, name: str) -> str:
+    """The JSON schema of this name; `hsmctl/` before it and the version after it may be missing.
+
+    Raises:
+        UsageError: there is no such schema.
+    """
+    known, wanted = schema_names(folder), name.removeprefix("hsmctl/")
+    found = [each for each in known if wanted in (each, each.partition("@")[0])]
+    if not found:
+        raise UsageError(f"no schema {name}", "", nearest(wanted, known) or "hsmctl help schema")
+    newest = max(found, key=lambda each: int(each.partition("@")[2]))
+    return (folder / f"{newest}.json").read_text()
+
+
+def _topic(path: Path) -> Topic:
+    title, _, text = path.read_text().partition("\n")
+    paragraph = text.strip().partition("\n\n")[0]
+    return Topic(topic=path.stem, title=title.removeprefix("#").strip(), says=" ".join(paragraph.split()))
+
+
+def _help_of_command(words: Sequence[str]) -> str:
+    """The help text of a command.
+
+    Raises:
+        UsageError: there is neither a page nor a command of this name.
+    """
+    context = click.get_current_context().find_root()
+    for word in words:
+        group = context.command
+        found = group.get_command(context, word) if isinstance(group, click.Group) else None
+        if found is None:
+            known = group.list_commands(context) if isinstance(group, click.Group) else []
+            known += [] if context.parent else [each.topic for each in topics(MANUAL)]
+            raise UsageError(f"no help on {' '.join(words)}", "", nearest(word, known) or "hsmctl help")
+        context = click.Context(found, context, found.name)
+    return context.get_help()
+
+
+def _lines(found: tuple[Topic, ...], page: Page) -> list[str]:
+    columns: tuple[Column[Topic], ...] = (
+        Column(title="TOPIC", cell=lambda row: row.topic),
+        Column(title="CONTENT", cell=lambda row: re.sub(r"[`*]", "", row.says)),
+    )
+    return [*table(columns, found, wide=page.wide, width=page.width), "", "hsmctl help TOPIC shows a page."]
+
+
+TOPICS: View[tuple[Topic, ...]] = View(
+    schema="help.topics@1",
+    document=tuple[Topic, ...],
+    lines=_lines,
+    names=lambda found: [each.topic for each in found],
+    items=lambda found: found,
+    nothing="no pages are installed; see hsmctl --help",
+)
+SCHEMA_NAMES: View[tuple[str, ...]] = View(
+    schema="help.schemas@1",
+    document=tuple[str, ...],
+    lines=lambda found, _: found,
+    names=lambda found: found,
+    items=lambda found: found,
+)

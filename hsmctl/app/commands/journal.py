@@ -1,0 +1,68 @@
+"""`journal`: check that no record was changed or deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.app.commands.team import BREAK_GLASS, REASON, machine_lines
+from hsmctl.app.team import JournalVerdict, Team
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.cli.session import Session
+from hsmctl.cli.time_limit import time_limited
+from hsmctl.cli.verb import Noun, verb
+from hsmctl.cli.view import Page, View
+
+
+@verb("verify", "hsmctl journal verify", "hsmctl -c prod journal verify -o json")
+@time_limited("10m")
+def verify(session: Session) -> int:
+    """Check the hashes of the journal; exit 1 if a record was changed or deleted.
+
+    With a shared state, every entry of every machine is read from S3 and also compared with this machine's copy.
+    """
+    return _show(session, session.connection.use(Team).verify())
+
+
+@verb("accept", "hsmctl -c prod journal accept --reason 'a lifecycle rule deleted old entries'")
+@REASON
+@BREAK_GLASS
+@time_limited("10m")
+def accept(session: Session, reason: str, break_glass: str) -> int:
+    """Go on with a damaged shared journal that cannot be restored.
+
+    Holds and open operations can be missing afterwards: check them with your team.
+    """
+    session.connection.break_glass = break_glass
+    return _show(session, session.connection.use(Team).accept(reason))
+
+
+noun = Noun("journal", "Verify the record of all changes.", verify, accept)
+
+
+def _show(session: Session, verdict: JournalVerdict) -> int:
+    return session.show(VERDICT, verdict, code=ExitCode.NO if verdict.problems else ExitCode.OK)
+
+
+def _lines(verdict: JournalVerdict, page: Page) -> Iterator[str]:
+    if verdict.problems:
+        yield f"{Mark.BAD.glyph} {verdict.journal} is damaged"
+        yield from (f"  {problem}" for problem in verdict.problems)
+        yield f"next: {_next_step(verdict)}"
+    else:
+        found = "no new damage found" if verdict.accepted else "all hashes match"
+        yield f"{Mark.REPORTED.glyph} {verdict.journal}: {counted(verdict.records, 'record')}, {found}"
+    yield from (f"  accepted {each}" for each in verdict.accepted)
+    yield from machine_lines(verdict.machines, page)
+
+
+def _next_step(verdict: JournalVerdict) -> str:
+    if verdict.journal.startswith("s3://"):
+        return "restore earlier versions of these objects, or: hsmctl journal accept --reason TEXT"
+    return "hsmctl doctor"
+
+
+VERDICT: View[JournalVerdict] = View(
+    schema="journal.verify@1", document=JournalVerdict, lines=_lines, names=lambda verdict: [verdict.journal]
+)

@@ -1,0 +1,164 @@
+"""The command `ui`: open the terminal UI, or save one of its screens as a picture."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TextIO
+
+import click
+
+from hsmctl.base.errors import Denied, ExitCode, UsageError
+from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.private_files import private_folder
+from hsmctl.cli.parameters import Completed, OutputPath
+from hsmctl.cli.session import Session, split_names
+from hsmctl.cli.verb import verb
+
+if TYPE_CHECKING:
+    from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
+    from hsmctl.connection import Connection
+
+_PICTURE = FileKind(mode=0o600, failure=UsageError)
+_SMALLEST, _LARGEST = 20, 500
+"""Smallest and largest number of columns and lines of a screenshot."""
+
+
+class Size(click.ParamType[tuple[int, int]]):
+    """A size in columns and lines, such as 120x40."""
+
+    name = "size"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> tuple[int, int]:
+        """Return columns and lines."""
+        match = re.fullmatch(r"([0-9]{1,4})x([0-9]{1,4})", str(value))
+        if match is None or not all(_SMALLEST <= int(side) <= _LARGEST for side in match.groups()):
+            self.fail(f"{value} is not a size; give columns and lines from 20 to 500, such as 120x40", param, ctx)
+        return int(match[1]), int(match[2])
+
+
+@verb(
+    "ui",
+    "hsmctl ui --lab",
+    "hsmctl -c prod ui",
+    "hsmctl ui --contexts prod,staging --regions all",
+    "hsmctl ui --lab --screenshot 'sync lab' --out sync.svg --size 120x40",
+    limit="",
+    repeats=True,
+)
+@click.option("--screenshot", "line", metavar="SCREEN", help="Save this screen as a picture; same words as after `:`.")
+@click.option(
+    "--out", "-o", "--output", "file", type=OutputPath(_PICTURE), metavar="FILE.svg", help="File for the picture."
+)
+@click.option("--size", type=Size(), default="120x40", show_default=True, help="Columns and lines of the picture.")
+@click.option(
+    "--press", "keys", metavar="KEYS", default="", help="Keys to press before the picture, separated by commas."
+)
+@click.option("--theme", metavar="NAME", default="", help="Colour theme, such as hsmctl-contrast.")
+@click.option("--regions", metavar="R1,R2|all", default="", help="Show the clusters of these regions, or of all.")
+@click.option(
+    "--contexts", type=Completed("contexts"), metavar="C1,C2", default="", help="Show the clusters of these contexts."
+)
+def noun(
+    session: Session,
+    line: str | None,
+    file: Path | None,
+    size: tuple[int, int],
+    keys: str,
+    theme: str,
+    regions: str,
+    contexts: str,
+) -> int:
+    """Open the terminal UI."""
+    from hsmctl.base.settings_loader import config_path, read_ui
+
+    found = read_ui(config_path(session.environ))
+    ui = replace(found, theme=theme or found.theme)
+    if (line is None) != (file is None):
+        raise UsageError("ui", "--screenshot and --out must be given together", "--screenshot fleet --out fleet.svg")
+    forms, elsewhere = _Forms(), _Elsewhere(session)
+    places = {"contexts": split_names(contexts), "regions": split_names(regions)}
+    # Imported by name: commands must stay free of Textual.
+    screens: Any = import_module("hsmctl.screens")
+    if line is not None and file is not None:
+        picture = partial(screens.screenshot, session.connection, ui, line, size=size, keys=split_names(keys))
+        return _draw(session, file, partial(picture, forms=forms, elsewhere=elsewhere, **places))
+    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
+        raise UsageError("ui", "it needs a terminal", "hsmctl status shows problems without one")
+    connection = session.connection
+    with _log(connection.settings.state_folder) as stream:
+        session.log_to(stream)
+        if callable(signal.getsignal(signal.SIGINT)):
+            signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio replaces only this handler by its own
+        return int(screens.run(connection, ui, elsewhere, forms, **places))
+
+
+def _draw(session: Session, file: Path, picture: Callable[[], str]) -> int:
+    """Write the picture to a new file."""
+    with _log(session.connection.settings.state_folder) as stream:
+        session.log_to(stream)
+        drawn = picture()
+    write_output(file, _PICTURE, drawn.encode())
+    return ExitCode.OK
+
+
+class _Elsewhere:
+    """The configured contexts, and the lab if there is one."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+
+    def contexts(self) -> Sequence[str]:
+        """Return their names."""
+        from hsmctl.base.settings_loader import LAB, config_path, folders, read
+
+        lab = (folders(self.session.environ).lab_home / "context.toml").exists()
+        return sorted([*read(config_path(self.session.environ)), *([LAB] if lab else [])])
+
+    def regions(self) -> Sequence[str]:
+        """Return the regions named in the configuration."""
+        from hsmctl.base.settings_loader import config_path, read
+
+        known = read(config_path(self.session.environ)).values()
+        return sorted({context.region for context in known if context.region})
+
+    def open(self, context: str | None, region: str | None) -> Connection:
+        """Return the services for another context or region; None means the current one."""
+        from hsmctl.base.settings_loader import load
+
+        flags = self.session.flags
+        bent = flags if context is None else replace(flags, context=context, lab=False)
+        bent = replace(bent, region=region) if region else bent
+        return self.session.connected(load(bent, self.session.environ))
+
+
+class _Forms:
+    """The commands as forms, imported when the first form opens so that the first frame does not wait for them."""
+
+    def form(self, path: Sequence[str]) -> Form:
+        """Return the form of a command."""
+        from hsmctl.app.forms import form
+
+        return form(path)
+
+    def fill(self, connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
+        """Run a filled-in form."""
+        from hsmctl.app.forms import fill
+
+        return fill(connection, form, filled)
+
+
+def _log(folder: Path) -> TextIO:
+    """Open the log file for everything that would otherwise be printed across the screen."""
+    try:
+        path = private_folder(folder) / "ui.log"
+        return os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600), "a")
+    except OSError as error:
+        raise Denied(str(folder), error.strerror or str(error), "set HSMCTL_STATE_HOME to another folder") from error

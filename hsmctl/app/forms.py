@@ -1,0 +1,125 @@
+"""Build forms for the terminal UI from the options of the commands, and run the filled-in forms.
+
+The command itself runs, with the filled-in values as its arguments. A plan is returned instead of being applied,
+because the UI asks for its own confirmation. Standard input is never read.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator, Sequence
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+import click
+
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
+from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.app.root import MODULES, complaint
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cli.output import Output
+from hsmctl.cli.parameters import current_names
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import Noun, Shared, Verb
+
+if TYPE_CHECKING:
+    from hsmctl.connection import Connection
+
+_OURS = frozenset({"dry_run", "confirm", "break_glass"})
+"""Options that a form leaves out: the UI confirms plans in its own window and allows changes with `:arm`."""
+
+
+def form(path: Sequence[str]) -> Form:
+    """The form of a command, such as `key generate`.
+
+    Raises:
+        Conflict: there is no such command.
+    """
+    command = _command(path)
+    own = {str(each.name): each for each in command.params if not isinstance(each, Shared)}
+    return Form(
+        path=tuple(path),
+        help=(command.help or "").partition("\n\n")[0].replace("\n", " "),
+        fields=tuple(_field(each) for name, each in own.items() if name not in _OURS),
+        changes="break_glass" in own,
+        plans="confirm" in own,
+    )
+
+
+def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
+    """Run the command with the filled-in values and return its output or its plan.
+
+    Raises:
+        UsageError: the command refuses the values.
+        HsmctlError: as the command itself.
+    """
+    if any(
+        value == "-" for field in form.fields if field.kind is FieldKind.FILE for value in filled.get(field.name, ())
+    ):
+        raise UsageError("-", "the terminal UI cannot read standard input", "name a file")
+    command, found = _command(form.path), list[Plan]()
+    out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
+    session = Session(
+        playbook=playbook_of,
+        with_warnings=with_warnings,
+        out=Output(stdout=out, stderr=out, environ={}),
+        environ={},
+        logs=False,
+    )
+    session.connection = session.without_context = connection
+    session.hand_over = found.append
+    arguments = [*(_break_glass(connection, form)), *words(form, filled)]
+    try:
+        with command.make_context(" ".join(("hsmctl", *form.path)), arguments, obj=session) as context:
+            code = int(command.invoke(context) or 0)
+    except click.ClickException as error:
+        raise complaint(error) from error
+    finally:
+        if not found:
+            connection.answers.forget()
+    if found:
+        return FormAnswer(plan=found[0])
+    out.seek(0)
+    return FormAnswer(lines=tuple(out.read().splitlines()), code=code)
+
+
+def _break_glass(connection: Connection, form: Form) -> Iterator[str]:
+    """Pass on the reason given to `:arm`; without it the command would reset it."""
+    if form.changes and connection.break_glass:
+        yield f"--break-glass={connection.break_glass}"
+
+
+def _command(path: Sequence[str]) -> Verb:
+    found: Noun | Verb | None = import_module(MODULES[path[0]]).noun
+    for name in path[1:]:
+        found = found.get_command(None, name) if isinstance(found, Noun) else None
+    if not isinstance(found, Verb):
+        raise Conflict(" ".join(path), "unknown command", "hsmctl --help")
+    return found
+
+
+def _field(parameter: click.Parameter) -> Field:
+    """Make a field from a command's parameter. Standard input is no default here."""
+    option = isinstance(parameter, click.Option)
+    default = parameter.default if isinstance(parameter.default, str) and parameter.default != "-" else ""
+    reads = isinstance(parameter.type, click.Path) and parameter.type.allow_dash
+    flag = isinstance(parameter, click.Option) and parameter.is_flag
+    return Field(
+        name=str(parameter.name),
+        option=current_names(parameter)[-1] if option else "",
+        spellings=tuple(parameter.opts) if option else (),
+        kind=FieldKind.FLAG if flag else _kind(parameter.type),
+        help=(parameter.help or "") if isinstance(parameter, click.Option) else "",
+        choices=tuple(map(str, parameter.type.choices)) if isinstance(parameter.type, click.Choice) else (),
+        required=parameter.required or reads,
+        default="" if flag else default,
+        several=parameter.multiple or parameter.nargs == -1,
+        secret=isinstance(parameter, click.Option) and parameter.hide_input,
+    )
+
+
+def _kind(kind: click.ParamType[object]) -> FieldKind:
+    if isinstance(kind, click.Choice):
+        return FieldKind.CHOICE
+    return FieldKind.FILE if isinstance(kind, click.Path) else FieldKind.TEXT

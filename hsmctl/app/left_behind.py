@@ -1,0 +1,322 @@
+"""What an operation leaves behind if it is not finished, what that costs, and the commands that remove it."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from functools import partial
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.aws.cluster import Backup, ClusterState
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import within
+from hsmctl.change.operation_run import Playbook
+from hsmctl.change.rules.operation import Operation, StepRecord, StepResults, StepState
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.backup import BackupAction
+from hsmctl.integration.rules.steps import IntegrationAction
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.kms.rules.actions import KmsAction
+from hsmctl.recovery.rules.drill_steps import DrillAction
+from hsmctl.status.rules.drill_leftovers import drill_of
+from hsmctl.status.rules.unfinished import hsm_cost
+from hsmctl.sync.repair import RepairAction
+from hsmctl.token.rules.key import PAIRED, Identity, ObjectClass
+from hsmctl.token.rules.pkcs11_uri import uri_of
+
+_NO_PRICE = "no charge known"
+_ONLY_HSMS = "only its HSMs are billed"
+_PAIR = (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
+_DELETIONS = (
+    ClusterAction.DELETE_HSM,
+    ClusterAction.DELETE_CLUSTER,
+    KeyAction.DELETE_KEY,
+    AccessAction.DELETE_USER,
+    IntegrationAction.DISCARD_SAVED,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeftBehind:
+    """One thing that an operation made or changed."""
+
+    kind: str
+    """cluster, hsm, backup, security-group-rule, key-store, kms-key, key, user, hold, file, or change for all else."""
+    says: str
+    certain: bool = True
+    """False if it is not known whether it exists."""
+    cost: str = _NO_PRICE
+    remove: str | None = None
+    """The command that removes it; null if its id is unknown, or no command does."""
+    check: str | None = None
+    """The command that shows it, if there is none to remove it."""
+
+
+def left_behind(operation: Operation, price: Decimal | None, context: str) -> tuple[LeftBehind, ...]:
+    """What the steps that were done, or may have been, leave; in the order in which it can be removed."""
+    rules = _Rules(operation, price, context)
+    return tuple(dict.fromkeys(rules.of_drill() if drill_of(operation) else rules.of_steps()))
+
+
+def left_behind_lines(things: Sequence[LeftBehind]) -> Iterator[str]:
+    """Each thing with its cost, and each command once, below the last thing that it is for."""
+    if not things:
+        yield "Nothing is left behind."
+        return
+    yield "Left behind:"
+    for each, following in zip(things, (*things[1:], None), strict=True):
+        yield f"  {'' if each.certain else 'possibly '}{each.says} ({each.cost})"
+        if each.remove and not (following and following.remove == each.remove):
+            yield f"    remove: {each.remove}"
+        if each.check:
+            yield f"    check: {each.check}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Rules:
+    operation: Operation
+    price: Decimal | None
+    context: str
+
+    def of_steps(self) -> Iterator[LeftBehind]:
+        rules: Mapping[str, Callable[[StepRecord], LeftBehind | None]] = {
+            ClusterAction.CREATE_CLUSTER: self._cluster,
+            ClusterAction.CREATE_HSM: self._hsm,
+            BackupAction.COPY_BACKUP: self._backup_copy,
+            KmsAction.CREATE_STORE: self._key_store,
+            KmsAction.CREATE_KMS_KEY: self._kms_key,
+            KeyAction.MAKE_KEY: self._new_key,
+            KeyAction.COPY_KEY: self._copied_key,
+            AccessAction.CREATE_USER: self._user,
+            ClusterAction.CREATE_ADMIN: self._user,
+            RepairAction.HOLD: self._hold,
+            IntegrationAction.REQUEST_CERTIFICATE: self._request,
+            IntegrationAction.SAVE_FILES: self._saved_files,
+            IntegrationAction.WRITE_FILES: self._written_files,
+            ClusterAction.SIGN_CSR: self._authority,
+        }
+        for record in reversed(self.operation.steps):
+            action, done = record.step.action, record.state is StepState.DONE
+            if action in _DELETIONS or not (record.changed or (done and action in rules)):
+                continue
+            try:
+                thing = rules.get(action, _change)(record)
+            except (KeyError, TypeError, ValueError):  # a step of another version, with other inputs
+                thing = _change(record)
+            if thing:
+                yield replace(thing, certain=done)
+
+    def of_drill(self) -> Iterator[LeftBehind]:
+        first = self.operation.steps[0]
+        name = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
+        if not name:
+            if first.changed:
+                says, check = "a temporary cluster named hsmctl-drill", self._command("status")
+                yield LeftBehind(kind="cluster", says=says, certain=False, cost=_ONLY_HSMS, check=check)
+            return
+        clean = self._command("recovery", "clean", name)
+        for thing, deletion in self._drill_parts(name):
+            if not self._is(deletion, StepState.DONE):
+                certain = thing.certain and not self._is(deletion, StepState.UNCERTAIN)
+                # `recovery clean` finds a drill by its cluster or its backups.
+                remove = None if self._is(BackupAction.DELETE_BACKUP, StepState.DONE) else clean
+                yield replace(thing, certain=certain, remove=remove)
+
+    def _drill_parts(self, name: str) -> Iterator[tuple[LeftBehind, str]]:
+        """The parts of a drill, each with the step that deletes it."""
+        steps, cost = self.operation.steps, hsm_cost(self.price)
+        cleans = steps[0].step.action == ClusterAction.DELETE_HSM
+        if cleans:
+            yield (
+                LeftBehind(kind="hsm", says=f"HSMs of {name}", certain=False, cost=f"each {cost}"),
+                ClusterAction.DELETE_HSM,
+            )
+        for record in (each for each in steps if each.changed):
+            action, inputs, done = record.step.action, record.step.inputs, record.state is StepState.DONE
+            if action == ClusterAction.CREATE_HSM:
+                hsm = record.found.get(inputs["name"])
+                says = f"HSM {hsm}" if hsm else f"an HSM in {inputs['zone']}"
+                yield LeftBehind(kind="hsm", says=says, certain=bool(hsm), cost=cost), ClusterAction.DELETE_HSM
+            elif action == DrillAction.ADMIT_CLIENT:
+                says = f"a rule for {inputs['peers']} in the security group of {name}"
+                yield LeftBehind(kind="security-group-rule", says=says, certain=done), ClusterAction.DELETE_CLUSTER
+            elif action == DrillAction.COMPARE_MANIFEST:
+                says = f"the configuration of cloudhsm-cli for {name} on {inputs['host']}"
+                yield LeftBehind(kind="file", says=says, certain=done), DrillAction.UNCONFIGURE_CLIENT
+        yield (
+            LeftBehind(kind="cluster", says=f"temporary cluster {name}", cost=_ONLY_HSMS),
+            ClusterAction.DELETE_CLUSTER,
+        )
+        if cleans or any(each.changed and each.step.action == ClusterAction.CREATE_HSM for each in steps):
+            says = f"backups of {name}, which hold every key"
+            yield LeftBehind(kind="backup", says=says, certain=False), BackupAction.DELETE_BACKUP
+
+    def _is(self, action: str, state: StepState) -> bool:
+        return any(each.step.action == action and each.state is state for each in self.operation.steps)
+
+    def _command(self, *words: str, region: str = "") -> str:
+        plan = self.operation.plan
+        region = region or (plan.region if plan.account else "")
+        where = (*(("--context", self.context) if self.context else ()), *(("--region", region) if region else ()))
+        return shlex.join(("hsmctl", *words, *where))
+
+    @property
+    def _reason(self) -> str:
+        return f"left by operation {self.operation.operation_id}"
+
+    def _cluster(self, record: StepRecord) -> LeftBehind:
+        if name := record.found.get("cluster_id"):
+            remove = self._command("cluster", "delete", name)
+            return LeftBehind(kind="cluster", says=f"cluster {name}", cost=_ONLY_HSMS, remove=remove)
+        return LeftBehind(kind="cluster", says="a new cluster", cost=_ONLY_HSMS, check=self._command("cluster", "list"))
+
+    def _hsm(self, record: StepRecord) -> LeftBehind | None:
+        cluster, inputs, cost = self.operation.found["cluster_id"], record.step.inputs, hsm_cost(self.price)
+        if name := record.found.get(inputs["name"]):
+            # A cluster that is not initialized holds no keys and serves nobody.
+            unused = record.step.states == {ClusterState.UNINITIALIZED}
+            waivers = ("--allow-outage", self._reason, "--allow-single-az", self._reason) if unused else ()
+            remove = self._command("hsm", "remove", name, "--cluster", cluster, *waivers)
+            return LeftBehind(kind="hsm", says=f"HSM {name} of {cluster}", cost=cost, remove=remove)
+        if record.state is StepState.DONE:
+            return None  # the zone had enough HSMs
+        says = f"a new HSM of {cluster} in {inputs['zone']}"
+        return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm", "list", cluster))
+
+    def _backup_copy(self, record: StepRecord) -> LeftBehind:
+        source, region = record.step.inputs["backup"], record.step.inputs["region"]
+        says = f"copy of {source} in {region}, which holds every key and never expires"
+        if name := self.operation.found.get("copy_id"):
+            remove = self._command("backup", "delete", name, region=region)
+            return LeftBehind(kind="backup", says=f"{name}, the {says}", remove=remove)
+        return LeftBehind(kind="backup", says=f"a {says}", check=self._command("backup", "list", region=region))
+
+    def _key_store(self, record: StepRecord) -> LeftBehind:
+        name = record.step.inputs["name"]
+        remove = self._command("kms", "store", "delete", record.found.get("key_store_id", name))
+        return LeftBehind(kind="key-store", says=f"KMS key store {name}", remove=remove)
+
+    def _kms_key(self, record: StepRecord) -> LeftBehind:
+        cost = "billed by the month"
+        if name := record.found.get("kms_key_id"):
+            remove = self._command("kms", "key", "delete", name, "--now", self._reason)
+            return LeftBehind(kind="kms-key", says=f"KMS key {name}", cost=cost, remove=remove)
+        return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms", "key", "list"))
+
+    def _new_key(self, record: StepRecord) -> LeftBehind:
+        inputs = record.step.inputs
+        if "integration" in inputs:
+            one = json.loads(inputs["integration"])
+            key_id = {each["label"]: each["key_id"] for each in one["keys"]}[inputs["key"]]
+            pair = [Identity(each, bytes.fromhex(key_id), inputs["key"].encode()) for each in _PAIR]
+            return self._key("key", pair, one["cluster_id"], one["token"])
+        classes = _PAIR if inputs["kind"] in PAIRED else (ObjectClass.SECRET,)
+        objects = [_identity(inputs, each) for each in classes]
+        thing = self._key("key", objects, self.operation.plan.cluster_id, inputs["on"])
+        if any(each.changed and each.step.action == KeyAction.CHANGE_KEY for each in self.operation.steps):
+            return replace(thing, says=f"{thing.says}, which replaces the disabled key", remove=None)
+        return thing
+
+    def _copied_key(self, record: StepRecord) -> LeftBehind:
+        inputs = record.step.inputs
+        copy = _identity(inputs, ObjectClass(inputs["class"]))
+        return self._key(f"the copy of {copy.object_class}", [copy], inputs["to_cluster"], inputs["to"])
+
+    def _key(self, what: str, objects: Sequence[Identity], cluster: str | None, token: str) -> LeftBehind:
+        where = ("--cluster", cluster) if cluster else ("--on", token)
+        remove = self._command("key", "delete", *map(uri_of, objects), *where, "--now", self._reason)
+        return LeftBehind(kind="key", says=f"{what} {objects[0]} on {cluster or token}", remove=remove)
+
+    def _user(self, record: StepRecord) -> LeftBehind:
+        if record.step.inputs.get("current"):  # a repair: the user was there before
+            return _change(record)
+        name, cluster = record.step.inputs["name"], self.operation.found["cluster_id"]
+        remove = self._command("user", "delete", name, cluster)
+        return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
+
+    def _hold(self, record: StepRecord) -> LeftBehind:
+        cluster = record.step.inputs["cluster_id"]
+        remove = self._command("sync", "hold", "release", cluster, "--reason", self._reason)
+        return LeftBehind(kind="hold", says=f"the hold on {cluster}", remove=remove)
+
+    def _request(self, record: StepRecord) -> LeftBehind:
+        path = record.step.inputs["path"]
+        remove = shlex.join(("rm", path)) if path.startswith("/") and record.state is StepState.DONE else None
+        return LeftBehind(kind="file", says=f"certificate signing request {path}", remove=remove)
+
+    def _authority(self, record: StepRecord) -> LeftBehind | None:
+        inputs = record.step.inputs
+        if inputs.get("ca") != "new":
+            return None
+        says = f"the new CA in {inputs['key']} and {inputs['certificate']}; keep it as long as the cluster or a backup"
+        return LeftBehind(kind="file", says=says)
+
+    def _saved_files(self, record: StepRecord) -> LeftBehind | None:
+        if self._is(IntegrationAction.DISCARD_SAVED, StepState.DONE):
+            return None
+        one = json.loads(record.step.inputs["integration"])
+        folder = f"/etc/hsmctl/integrations/.{one['name']}.before"
+        says = f"copies of the earlier files in {folder} on {one['host']}"
+        if record.step.inputs["before"] and not record.step.inputs["removes"]:
+            return LeftBehind(kind="file", says=f"{says}; keep them until the service works")
+        remove = f"sudo rm -r {shlex.quote(folder)}"
+        return LeftBehind(kind="file", says=f"{says}; remove them on that host", remove=remove)
+
+    def _written_files(self, record: StepRecord) -> LeftBehind:
+        inputs = record.step.inputs
+        one = json.loads(inputs["integration"])
+        says, named = f"files of integration {one['name']} on {one['host']}", (one["name"], "--host", one["host"])
+        if inputs["before"] and not inputs["removes"]:  # removing it would take away what worked before
+            return LeftBehind(kind="file", says=f"changed {says}", check=self._command("integration", "check", *named))
+        if inputs["removes"] and record.state is StepState.DONE:
+            return _change(record)
+        return LeftBehind(kind="file", says=says, remove=self._command("integration", "remove", *named))
+
+
+def _change(record: StepRecord) -> LeftBehind:
+    return LeftBehind(kind="change", says=f"the result of step {record.number}: {record.step.says}")
+
+
+def _identity(inputs: Mapping[str, str], object_class: ObjectClass) -> Identity:
+    return Identity(object_class, bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
+
+
+_SECONDS = 10.0
+_CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM, KmsAction.CREATE_STORE, KmsAction.CREATE_KMS_KEY)
+"""Steps whose `look` only reads from AWS."""
+
+Copies = Callable[[str, str], Sequence[Backup]]
+"""Lists the copies of a backup in a region."""
+
+
+def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
+    """The operation with those steps done whose result AWS shows; nothing is changed or recorded."""
+    deadline, steps = clock.monotonic() + _SECONDS, list(operation.steps)
+    for index, record in enumerate(operation.steps):
+        action, known = record.step.action, {**operation.found, **record.before}
+        if action == BackupAction.COPY_BACKUP and record.changed and "copy_id" not in known:
+            look = partial(_copy, copies, record, known)
+        elif action in _CREATIONS and record.state is StepState.UNCERTAIN:
+            look = partial(_created, playbook, record, known)
+        else:
+            continue
+        with suppress(HsmctlError):  # the step then stays uncertain
+            if found := within(look, "AWS", clock=clock, deadline=deadline):
+                steps[index] = replace(record, state=StepState.DONE, found=found)
+    return replace(operation, steps=tuple(steps))
+
+
+def _created(playbook: Callable[[], Playbook], record: StepRecord, known: StepResults) -> StepResults | None:
+    look = playbook().runners[record.step.action].look
+    return look(record.step, known) if look else None
+
+
+def _copy(copies: Copies, record: StepRecord, known: StepResults) -> StepResults | None:
+    earlier, inputs = known.get("known_copies", "").split(), record.step.inputs
+    new = [each for each in copies(inputs["backup"], inputs["region"]) if each.backup_id not in earlier]
+    return {"copy_id": new[0].backup_id} if len(new) == 1 else None

@@ -1,0 +1,244 @@
+"""The command `hsmctl` itself: its nouns, imported when they are used, and the exit code for every error."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from importlib import import_module
+
+import click
+from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
+
+from hsmctl import __version__
+from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
+from hsmctl.cli.output import Format, Output
+from hsmctl.cli.session import Connect, Session
+from hsmctl.cli.verb import SHARED, write_examples, write_shared_options
+
+_SECTIONS: Mapping[str, Mapping[str, str]] = {
+    "Health": {
+        "status": "Show the health of clusters, worst first.",
+        "sync": "Check that all HSMs hold the same keys.",
+        "net": "Find out whether clients can reach the HSMs, and why not.",
+        "posture": "Check clusters and their AWS account as an auditor does.",
+        "timeline": "Show the events of a cluster.",
+        "metrics": "Export metrics to Prometheus.",
+        "explain": "Explain an error of an HSM or its client.",
+    },
+    "Clusters": {
+        "cluster": "List, create, initialize and change clusters.",
+        "hsm": "List, add, replace and remove HSMs.",
+        "backup": "Manage backups.",
+        "recovery": "Find out whether keys come back after a disaster.",
+        "operation": "List, resume and abandon changes that were started.",
+        "team": "Share locks, holds and operations through S3.",
+        "journal": "Verify the record of all changes.",
+    },
+    "Keys": {
+        "key": "Manage, use, copy and check keys.",
+        "kms": "Manage KMS key stores and their keys, and import keys into KMS.",
+        "token": "Show and test PKCS#11 tokens.",
+        "integration": "Set up and check servers and programs that use keys.",
+    },
+    "Access": {
+        "user": "Manage the users of a cluster.",
+        "quorum": "Manage quorum approval by several admins.",
+        "mtls": "Manage mutual TLS between clients and HSMs.",
+        "client": "Configure and check client hosts.",
+        "login": "Show and reset refused PINs.",
+        "iam": "Print IAM policies.",
+    },
+    "This machine": {
+        "ui": "Open the terminal UI.",
+        "lab": "Run an emulated CloudHSM on this machine.",
+        "config": "Show, check and create the configuration file.",
+        "doctor": "Check the installation on this machine.",
+        "help": "Show the manual, the help of a command or a JSON schema.",
+        "completion": "Print the completion script of a shell.",
+        "version": "Print the version.",
+    },
+}
+NOUNS: Mapping[str, str] = {noun: says for nouns in _SECTIONS.values() for noun, says in nouns.items()}
+"""Each noun is a module of this package with an attribute `noun`; this text is shown without importing it."""
+
+MODULES: Mapping[str, str] = {
+    "status": "hsmctl.status.commands.status",
+    "sync": "hsmctl.sync.commands.sync",
+    "net": "hsmctl.net.commands.net",
+    "posture": "hsmctl.posture.commands.posture",
+    "timeline": "hsmctl.status.commands.timeline",
+    "metrics": "hsmctl.status.commands.metrics",
+    "explain": "hsmctl.access.commands.explain",
+    "cluster": "hsmctl.cluster.commands.cluster",
+    "hsm": "hsmctl.cluster.commands.hsm",
+    "backup": "hsmctl.cluster.commands.backup",
+    "recovery": "hsmctl.recovery.commands.recovery",
+    "operation": "hsmctl.app.commands.operation",
+    "team": "hsmctl.app.commands.team",
+    "journal": "hsmctl.app.commands.journal",
+    "key": "hsmctl.key.commands.key",
+    "kms": "hsmctl.kms.commands.kms",
+    "token": "hsmctl.key.commands.token",
+    "integration": "hsmctl.integration.commands.integration",
+    "user": "hsmctl.access.commands.user",
+    "quorum": "hsmctl.access.commands.quorum",
+    "mtls": "hsmctl.access.commands.mtls",
+    "client": "hsmctl.access.commands.client",
+    "login": "hsmctl.key.commands.login",
+    "iam": "hsmctl.cluster.commands.iam",
+    "ui": "hsmctl.app.commands.ui",
+    "lab": "hsmctl.lab_client.commands.lab",
+    "config": "hsmctl.app.commands.config",
+    "doctor": "hsmctl.app.commands.doctor",
+    "help": "hsmctl.app.commands.help",
+    "completion": "hsmctl.app.commands.completion",
+    "version": "hsmctl.app.commands.version",
+}
+"""Where each noun is declared: a module with a `noun` in it."""
+
+EXAMPLES = ("hsmctl --lab sync check", "hsmctl -c prod cluster list -o json", "hsmctl ui --lab")
+_EPILOG = """\
+Exit codes: 0 OK; 1 the check found a problem; 2 usage error; 3 unknown, for example a timeout; 4 access denied;
+5 not found, exists already or wrong state; 6 partly done; 7 refused by the HSM; 70 bug in hsmctl; 130 interrupted.
+With -o nagios: 0 OK, 1 warning, 2 critical, 3 unknown.
+
+"hsmctl help" lists the pages of the manual."""
+
+
+class Root(click.Group):
+    """hsmctl itself."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
+        """The nouns."""
+        return list(NOUNS)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's
+        """The noun, imported if necessary; None if there is no such noun."""
+        if cmd_name not in NOUNS:
+            return None
+        command: click.Command = import_module(MODULES[cmd_name]).noun
+        return command
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
+        """Write the nouns with their descriptions."""
+        width = max(map(len, NOUNS))
+        for title, nouns in _SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(noun.ljust(width), says) for noun, says in nouns.items()])
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the nouns, then the options."""
+        self.format_commands(ctx, formatter)
+        write_shared_options(ctx, formatter)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
+        """Write exit codes, shell completion and examples."""
+        formatter.write_paragraph()
+        for line in _EPILOG.splitlines():
+            formatter.write(f"{line}\n")
+        write_examples(formatter, EXAMPLES)
+
+
+root = Root(
+    "hsmctl",
+    help="The operator's console for AWS CloudHSM.",
+    params=list(SHARED),
+    subcommand_metavar="NOUN VERB [ARGS]...",
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+)
+root = click.version_option(__version__, message="hsmctl %(version)s")(root)
+
+
+def run(
+    arguments: Sequence[str],
+    connect: Connect | None = None,
+    environ: Mapping[str, str] = os.environ,
+    age: Callable[[], float] = lambda: 0.0,
+) -> int:
+    """Run one command line and return its exit code; `age` returns the age of the process in seconds.
+
+    Raises:
+        BrokenPipeError: the reader of standard output closed the pipe.
+    """
+    out = Output(
+        stdout=sys.stdout,
+        stderr=sys.stderr,
+        environ=environ,
+        format=_typed_format(arguments),
+        service=next((word.upper() for word in arguments if word in NOUNS), "HSMCTL"),
+    )
+    session = Session(
+        playbook=playbook_of, with_warnings=with_warnings, out=out, connect=connect, environ=environ, age=age
+    )
+    try:
+        code = _invoke(arguments, session)
+        out.flush()
+    except KeyboardInterrupt:
+        return out.error(HsmctlError("interrupted"), ExitCode.INTERRUPTED, lab=session.names_lab)
+    except HsmctlError as error:
+        return out.error(error, error.exit_code, lab=session.names_lab)
+    except BrokenPipeError:
+        raise
+    except Exception as bug:  # noqa: BLE001 - any other exception is an error of this machine or a bug
+        from hsmctl.app.bug_report import bug_report, machine_error
+
+        if found := machine_error(bug):
+            return out.error(found, found.exit_code, lab=session.names_lab)
+        return out.error(bug_report(bug, environ, out.say), ExitCode.BUG, lab=session.names_lab)
+    return code
+
+
+def _invoke(arguments: Sequence[str], session: Session) -> int:
+    """Parse and run the command; exceptions of click become exit codes or errors of hsmctl."""
+    if "_HSMCTL_COMPLETE" in os.environ:
+        from hsmctl.app.completion_names import offered
+
+        session.complete = offered
+        root.main(prog_name="hsmctl", obj=session)
+    try:
+        with root.make_context("hsmctl", list(arguments), obj=session) as context:
+            code = root.invoke(context)
+    except click.exceptions.Exit as end:
+        return end.exit_code
+    except NoArgsIsHelpError as error:
+        session.out.text_on_stderr(error.format_message())
+        return ExitCode.USAGE
+    except click.ClickException as error:
+        raise complaint(error) from error
+    return int(code or ExitCode.OK)
+
+
+def complaint(error: click.ClickException) -> UsageError:
+    """The error of click as an error of hsmctl."""
+    context = error.ctx if isinstance(error, click.UsageError) else None
+    path = context.command_path if context else "hsmctl"
+    message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
+    message, near = " ".join(map(str.strip, message.splitlines())), _nearest(error, context)
+    return UsageError(
+        path.removeprefix("hsmctl").strip() or "command line",
+        f"{message[:1].lower()}{message[1:]}".rstrip("."),
+        f"did you mean {near}?" if near else f"{path} --help",
+    )
+
+
+def _nearest(error: click.ClickException, context: click.Context | None) -> str | None:
+    """The most similar option or command."""
+    from difflib import get_close_matches
+
+    if isinstance(error, NoSuchOption):
+        return next(iter(error.possibilities or ()), None)
+    if isinstance(error, NoSuchCommand) and context and isinstance(context.command, click.Group):
+        return next(iter(get_close_matches(error.command_name, context.command.list_commands(context), 1)), None)
+    return None
+
+
+def _typed_format(arguments: Sequence[str]) -> Format:
+    """The value of -o, read before the command line is parsed, so that usage errors have this format too."""
+    found = Format.TABLE
+    for word, after in zip(arguments, [*arguments, ""][1:], strict=True):
+        value = after if word in ("-o", "--output") else word.removeprefix("--output=").removeprefix("-o")
+        if word.startswith(("-o", "--output")) and value in list(Format):
+            found = Format(value)
+    return found

@@ -1,0 +1,160 @@
+"""What operators do with a shared state: look at it, break a lock, work without it, and verify its journal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.text_format import counted, instant
+from hsmctl.connection import Service
+from hsmctl.state.io.journal_file import DAMAGE_ACCEPTED
+from hsmctl.state.local_state import LocalState
+from hsmctl.state.rules.chain import ACCEPTED, MachineChain
+from hsmctl.state.rules.check_file import CHECKS
+from hsmctl.state.shared_locks import TeamLock
+from hsmctl.state.shared_state import SharedState
+from hsmctl.sync.holds import check_reason
+
+OFFLINE_FOR = timedelta(hours=1)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TeamStatus:
+    """A shared state as this machine sees it."""
+
+    state: str
+    machine: str
+    """This machine."""
+    kms_key: str | None
+    """The key that encrypts the bucket; null if the bucket was not found to be private and encrypted."""
+    locks: tuple[TeamLock, ...] | None
+    """Null if they could not be read."""
+    machines: tuple[MachineChain, ...]
+    unsent: int
+    """Entries and checks that only this machine has."""
+    offline_until: datetime | None
+    """Until when this machine makes changes although the bucket fails."""
+
+    def facts(self) -> list[tuple[str, str]]:
+        """Names and values for people."""
+        facts = {
+            "state": self.state,
+            "bucket": f"private, encrypted with {self.kms_key}" if self.kms_key else "cannot be used",
+            "this machine": self.machine,
+            "locks": "unknown" if self.locks is None else f"{sum(not lock.expired for lock in self.locks)} held",
+            "not sent": counted(self.unsent, "record") if self.unsent else "",
+            "offline": f"allowed until {instant(self.offline_until)}" if self.offline_until else "",
+        }
+        return [(name, value) for name, value in facts.items() if value]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JournalVerdict:
+    """The result of checking the hashes of a journal."""
+
+    journal: str
+    records: int
+    machines: tuple[MachineChain, ...]
+    """Empty without a shared state."""
+    problems: tuple[str, ...]
+    accepted: tuple[str, ...]
+    """When and why operators accepted earlier damage."""
+
+
+class Team(Service):
+    """The state of one context."""
+
+    def status(self) -> tuple[TeamStatus, HsmctlError | None]:
+        """Synchronize and describe the shared state, with the error that refuses changes, if there is one."""
+        shared, key, locks = self._shared, None, None
+        try:
+            key, locks = shared.bucket.encryption_key(), shared.locks.all()
+            shared.journal.synchronize()
+            shared.history.flush()
+        except HsmctlError as error:
+            return self._status(key, locks), error
+        return self._status(key, locks), None
+
+    def unlock(self, target: str, reason: str) -> TeamLock:
+        """Break the lock on a target and return it."""
+        check_reason(reason)
+        self.connection.check_may_write()
+        return self._shared.locks.unlock(target, reason)
+
+    def go_offline(self, reason: str) -> datetime:
+        """Allow this machine to make changes while the bucket fails; returns until when."""
+        check_reason(reason)
+        fields = {"reason": reason, "break_glass": self.connection.check_may_write()}
+        self._shared.journal.append_later("offline", fields)
+        until = self._shared.journal.clock.now() + OFFLINE_FOR
+        self._shared.bucket.set_offline(until)
+        return until
+
+    def go_online(self) -> None:
+        """Refuse changes again while the bucket fails."""
+        self._shared.bucket.set_offline(None)
+
+    def verify(self) -> JournalVerdict:
+        """Read the whole journal and check its hashes."""
+        if isinstance(self.connection.state, LocalState):
+            return _verify_file(self.connection.state)
+        chain = self.connection.state.log.verify()
+        return JournalVerdict(
+            journal=self.connection.state.bucket.url,
+            records=len(chain.records),
+            machines=tuple(chain.machines.values()),
+            problems=tuple(chain.problems[number] for number in sorted(chain.problems)),
+            accepted=_accepted(chain.records),
+        )
+
+    def accept(self, reason: str) -> JournalVerdict:
+        """Record that the damage of the shared journal is known, so that changes are possible again."""
+        check_reason(reason)
+        self.connection.check_may_write()
+        shared, problems = self._shared, self.verify().problems
+        if not problems:
+            raise Conflict("nothing to accept", "the journal is not damaged", "hsmctl team status")
+        shared.journal.accept(problems, reason)
+        return self.verify()
+
+    @property
+    def _shared(self) -> SharedState:
+        if isinstance(self.connection.state, LocalState):
+            hint = 'set state = "s3://BUCKET/PREFIX" in the context: hsmctl help team'
+            raise Conflict("no shared state", "locks, holds and the journal are on this machine only", hint)
+        return self.connection.state
+
+    def _status(self, key: str | None, locks: tuple[TeamLock, ...] | None) -> TeamStatus:
+        shared = self._shared
+        return TeamStatus(
+            state=shared.bucket.url,
+            machine=shared.machine,
+            kms_key=key,
+            locks=locks,
+            machines=shared.log.machines(),
+            unsent=len(shared.log.unsent()) + len(shared.copy.unsent(CHECKS)),
+            offline_until=shared.bucket.offline_until(),
+        )
+
+
+def _verify_file(state: LocalState) -> JournalVerdict:
+    journal = state.journal
+    problems = {line: f"a line before line {line} was changed or deleted" for line in journal.broken()}
+    problems |= {line: f"line {line} cannot be read" for line in journal.unreadable()}
+    return JournalVerdict(
+        journal=str(journal.path),
+        records=sum(1 for _ in journal.records()),
+        machines=(),
+        problems=tuple(problems[line] for line in sorted(problems)),
+        accepted=_accepted(journal.records()),
+    )
+
+
+def _accepted(records: Iterable[Mapping[str, object]]) -> tuple[str, ...]:
+    return tuple(
+        f"on {str(each['at'])[:10]} by {each.get('os_user')}: {each.get('reason', 'hsmctl doctor --repair')}"
+        for each in records
+        if each["kind"] in (ACCEPTED, DAMAGE_ACCEPTED)
+    )

@@ -1,0 +1,125 @@
+"""The AWS account and region of one context: who calls, and which clusters there are."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from concurrent.futures import Future
+from threading import Lock, Thread
+from typing import Any, TypeVar
+
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState
+from hsmctl.aws.session import Aws, Caller
+from hsmctl.base.errors import Conflict
+from hsmctl.base.settings import Context
+
+T = TypeVar("T")
+
+
+class Account:
+    """Asks AWS for the caller and the clusters.
+
+    Every question goes to AWS, except between `keep_answers` and `forget_answers`: a command that reads once and ends
+    then asks each question once. Whatever waits for a change, or checks before one, must not keep answers.
+    """
+
+    def __init__(self, aws: Aws, context: Context) -> None:
+        self._aws = aws
+        self._identity = aws.identity(context.account_id)
+        self._wanted = tuple(context.clusters)
+        self._lock = Lock()
+        self._kept: dict[Hashable, Future[Any]] | None = None
+
+    @property
+    def region(self) -> str:
+        """The region's name; empty if settings, environment and profile have none."""
+        return self._aws.plane.region
+
+    def caller(self) -> Caller:
+        """The caller, checked against the account that the context pins.
+
+        Raises:
+            Denied: AWS refuses the credentials, or they belong to another account.
+        """
+        return self.once("caller", self._identity.caller)
+
+    def described(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
+        """The clusters with these ids, or all of the region; deleted ones too, unknown ids are left out."""
+        with self._lock:
+            listings = [key[1:] for key in self._kept or () if isinstance(key, tuple) and key[0] == "clusters"]
+        asked = next((each for each in listings if not each or (ids and set(ids) <= set(each))), tuple(ids))
+        found = self.once(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
+        return tuple(cluster for cluster in found if not ids or cluster.cluster_id in ids)
+
+    def clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
+        """These clusters, or the context's; deleted ones are left out."""
+        return tuple(each for each in self.described(ids or self._wanted) if each.state is not ClusterState.DELETED)
+
+    def cluster(self, cluster_id: str) -> Cluster:
+        """The cluster with this id."""
+        found = self.described([cluster_id])
+        if not found:
+            raise Conflict(f"{cluster_id} not found", f"no such cluster in {self.region}", "hsmctl cluster list")
+        return found[0]
+
+    def only(self, cluster_id: str | None) -> Cluster:
+        """The cluster with this id, or the only cluster if no id is given."""
+        if cluster_id is not None:
+            return self.cluster(cluster_id)
+        clusters = self.clusters()
+        if not clusters:
+            raise Conflict(f"no cluster in {self.region}", "", "hsmctl cluster create, or another --region")
+        if len(clusters) > 1:
+            found = ", ".join(cluster.cluster_id for cluster in clusters)
+            raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "give the cluster's id or name")
+        return clusters[0]
+
+    def backups(self, cluster_id: str) -> tuple[Backup, ...]:
+        """The cluster's backups, newest first."""
+        backups = self.once(("backups", cluster_id), lambda: self._aws.plane.backups(cluster_id))
+        return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
+
+    def keep_answers(self) -> None:
+        """From now on, ask each question once."""
+        with self._lock:
+            self._kept = self._kept or {}
+
+    def forget_answers(self) -> None:
+        """From now on, ask AWS every time."""
+        with self._lock:
+            self._kept = None
+
+    def once(self, question: Hashable, read: Callable[[], T]) -> T:
+        """What `read` returns or raises; while answers are kept, that of the first read of this question."""
+        return self._answer(question, read, background=False).result()
+
+    def ahead(self, question: Hashable, read: Callable[[], object]) -> None:
+        """Start a read whose answer `once` will need; does nothing unless answers are kept."""
+        if self._kept is not None:
+            self._answer(question, read, background=True)
+
+    def clusters_ahead(self, ids: Sequence[str] = ()) -> None:
+        """Start to read these clusters, or the context's, so that they arrive while the caller is checked."""
+        asked = tuple(ids or self._wanted)
+        if ("clusters",) not in (self._kept or ()):
+            self.ahead(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
+
+    def caller_ahead(self) -> None:
+        """Start to ask for the caller."""
+        self.ahead("caller", self._identity.caller)
+
+    def _answer(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
+        mine = Future[T]()
+        with self._lock:
+            answer = mine if self._kept is None else self._kept.setdefault(question, mine)
+        if answer is mine and background:
+            Thread(target=_fulfil, args=(mine, read), daemon=True).start()
+        elif answer is mine:
+            _fulfil(mine, read)
+        return answer
+
+
+def _fulfil(answer: Future[T], read: Callable[[], T]) -> None:
+    try:
+        answer.set_result(read())
+    except BaseException as error:  # noqa: BLE001 - raised again in everybody who waits for the answer
+        answer.set_exception(error)

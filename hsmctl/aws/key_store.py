@@ -1,0 +1,62 @@
+"""KMS key stores: why KMS could not connect one, and how to repair it (KMS developer guide, fix-keystore)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyStore:
+    """A KMS custom key store that is linked to a cluster."""
+
+    store_id: str
+    name: str
+    cluster_id: str
+    state: str
+    """State of its connection, in lower case: connected, disconnected, failed, ..."""
+    error: str = ""
+    """AWS's code for why it could not be connected, such as USER_NOT_FOUND."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyStoreError:
+    """The meaning of a ConnectionErrorCode."""
+
+    means: str
+    repair: str
+    """What to do between disconnecting the key store and connecting it again."""
+
+    @property
+    def next(self) -> str:
+        """All steps of the repair."""
+        return f"disconnect the key store, {self.repair}, then connect it again"
+
+
+KEY_STORE_ERRORS: Mapping[str, KeyStoreError] = {
+    "CLUSTER_NOT_FOUND": KeyStoreError(
+        "the cluster was deleted", "restore a backup to a new cluster with HSMs and give KMS its id"
+    ),
+    "INSUFFICIENT_CLOUDHSM_HSMS": KeyStoreError("the cluster has no ACTIVE HSM", "run hsmctl hsm add"),
+    "INSUFFICIENT_FREE_ADDRESSES_IN_SUBNET": KeyStoreError(
+        "a private subnet of the cluster has no free IP address", "free some addresses"
+    ),
+    "INTERNAL_ERROR": KeyStoreError("KMS failed", "wait some minutes; if it fails again, contact AWS Support"),
+    "INVALID_CREDENTIALS": KeyStoreError(
+        "KMS does not have the password of the user kmsuser", "give KMS the password, or set a new one as admin first"
+    ),
+    "NETWORK_ERRORS": KeyStoreError(
+        "KMS cannot connect to the HSMs", "wait some minutes and check security groups and network ACLs"
+    ),
+    "SUBNET_NOT_FOUND": KeyStoreError(
+        "a subnet of the cluster was deleted", "restore the newest backup to a new cluster and give KMS its id"
+    ),
+    "USER_LOCKED_OUT": KeyStoreError(
+        "the user kmsuser is locked after wrong passwords", "set a new password for it as admin and give it to KMS"
+    ),
+    "USER_LOGGED_IN": KeyStoreError("another program is logged in as kmsuser", "log that session out"),
+    "USER_NOT_FOUND": KeyStoreError(
+        "the user kmsuser does not exist on every HSM", "create or repair it as admin and give KMS its password"
+    ),
+}
+"""By ConnectionErrorCode; codes of external key stores (XKS_*) have nothing to do with CloudHSM."""

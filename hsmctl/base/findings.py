@@ -1,0 +1,53 @@
+"""What checks find, and the scales whose words scripts read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import StrEnum
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+
+
+class FindingLevel(StrEnum):
+    """How good the result of a check is, worst first."""
+
+    BAD = "bad"
+    UNKNOWN = "unknown"
+    WARN = "warn"
+    OK = "ok"
+
+    @property
+    def mark(self) -> Mark:
+        """Its mark in tables and screens."""
+        return {"bad": Mark.BAD, "unknown": Mark.UNREADABLE, "warn": Mark.ATTENTION, "ok": Mark.REPORTED}[self]
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of a command whose worst finding has this level."""
+        return {"bad": ExitCode.NO, "unknown": ExitCode.PARTIAL}.get(self, ExitCode.OK)
+
+    @classmethod
+    def worst(cls, levels: Iterable[FindingLevel], default: FindingLevel) -> FindingLevel:
+        """The worst of these levels, or the default if there is none."""
+        return min(levels, key=list(cls).index, default=default)
+
+
+class Severity(StrEnum):
+    """How bad it is if a rule is broken, worst first."""
+
+    CRITICAL = "critical"
+    HIGH = "high"
+    MEDIUM = "medium"
+    LOW = "low"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """What was checked, what was found, and the fix."""
+
+    what: str
+    level: FindingLevel
+    says: str
+    fix: str = ""

@@ -1,1 +1,0 @@
-"""What change asks of the outside world."""

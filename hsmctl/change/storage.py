@@ -1,0 +1,92 @@
+"""What changes store: the journal, locks and holds, on this machine or in a team's bucket."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Protocol
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Hold:
+    """While it exists, this cluster refuses removals, scale-down and migration."""
+
+    cluster_id: str
+    reason: str
+    set_at: datetime
+    set_by: str
+    """The local user."""
+
+
+class Journal(Protocol):
+    """The record of all changes; records are only added."""
+
+    def append(self, kind: str, fields: Mapping[str, object]) -> None:
+        """Write one record durably."""
+        ...
+
+    def records(self) -> Iterator[Mapping[str, object]]:
+        """All readable records, oldest first."""
+        ...
+
+    def damaged(self) -> tuple[int, ...]:
+        """The numbers of unreadable lines, whose records are missing."""
+        ...
+
+
+class Locks(Protocol):
+    """Locks that let only one process change a cluster: of this machine, or with a shared state of all machines."""
+
+    def hold(self, name: str) -> AbstractContextManager[None]:
+        """Hold the lock while the context lasts.
+
+        Raises:
+            Conflict: another process holds it.
+        """
+        ...
+
+    def holder(self, name: str) -> int | None:
+        """The id of the process of this machine that holds the lock, or None."""
+        ...
+
+    def holder_elsewhere(self, name: str) -> str:
+        """The user and machine that hold the lock; empty unless another machine is seen to hold it."""
+        ...
+
+    def confirm(self, name: str) -> None:
+        """Check that this process still holds the lock.
+
+        Raises:
+            HsmctlError: it has lost the lock, or cannot find out.
+        """
+        ...
+
+
+class Holds(Protocol):
+    """The holds set on this machine, or with a shared state on any machine."""
+
+    def all(self) -> tuple[Hold, ...]:
+        """All holds, sorted by cluster.
+
+        Raises:
+            Conflict: a hold cannot be read; removals must then be refused.
+        """
+        ...
+
+    def of(self, cluster_id: str) -> Hold | None:
+        """The hold on this cluster, or None.
+
+        Raises:
+            Conflict: the hold cannot be read; removals must then be refused.
+        """
+        ...
+
+    def put(self, hold: Hold) -> None:
+        """Set the hold; an earlier one is replaced."""
+        ...
+
+    def release(self, cluster_id: str) -> None:
+        """Delete the hold, if there is one."""
+        ...

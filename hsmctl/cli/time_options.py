@@ -1,0 +1,59 @@
+"""The types of options that are a length of time or a point in time."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+import click
+
+_UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "": 1.0}
+_LONGEST = 50 * 365 * 86_400.0
+"""Longer times overflow dates and timers."""
+
+
+class Seconds(click.ParamType[float]):
+    """A length of time such as 10s, 500ms, 2m, 26h or 3d; a bare number is seconds."""
+
+    name = "time"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """The time in seconds."""
+        if isinstance(value, float):
+            return value
+        match = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|)", str(value))
+        if match is None:
+            self.fail(f"{value} is not a time such as 10s or 2m", param, ctx)
+        return min(float(match[1]) * _UNITS[match[2]], _LONGEST)
+
+
+class TimeOption(click.ParamType["TimeOption.Value"]):
+    """`24h`, `15m`, `2026-11-28T02:10`, `2026-11-28`, `2026-11-28T02:10+01:00`."""
+
+    name = "time"
+
+    @dataclass(frozen=True, slots=True)
+    class Value:
+        """A typed time; `at` turns a relative one into a point in time."""
+
+        moment: datetime | None = None
+        ago: timedelta | None = None
+
+        def at(self, now: datetime) -> datetime:
+            """The point in time."""
+            return self.moment or now - (self.ago or timedelta())
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> TimeOption.Value:
+        """The typed text as a time."""
+        if isinstance(value, TimeOption.Value):
+            return value
+        text = str(value).strip()
+        try:
+            moment = datetime.fromisoformat(text)
+        except ValueError:
+            try:
+                return TimeOption.Value(ago=timedelta(seconds=Seconds().convert(text, param, ctx)))
+            except click.BadParameter:
+                self.fail(f"{text} is not a time such as 24h or 2026-11-28T02:10", param, ctx)
+        return TimeOption.Value(moment=moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC))

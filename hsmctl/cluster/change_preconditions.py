@@ -1,0 +1,236 @@
+"""The preconditions for changing users, quorum values and policies through a client host.
+
+A client host reads and changes only the HSMs that it is connected to. So it must be connected to every ACTIVE HSM, and
+its configuration must name exactly the HSMs that AWS lists. No HSM may be in the process of being added or removed: a
+new HSM gets its users from an earlier snapshot and would permanently miss the change (measured).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.change.operations import Reader
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.key_place import key_uses
+from hsmctl.host.rules.quorum import check_enough_left, largest
+from hsmctl.host.rules.user import KMS_USER, check_may_touch
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+
+CONNECTED = "every-hsm-connected"
+CONFIGURED = "addresses-configured"
+NONE_MOVING = "nobody-moves"
+CHANGEABLE = "user-touchable"
+APPROVERS = "approvers-left"
+APPROVED = "approvals-asked"
+_MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
+
+
+def host_uses(step: Step, _: StepResults) -> Uses:
+    """What a step uses that only reads through its client host."""
+    return Uses(clients=(step.inputs["host"],))
+
+
+def crypto_user_uses(step: Step, _: StepResults) -> Uses:
+    """What a step uses in which the context's crypto user logs in on a client host."""
+    return Uses(clients=(step.inputs["host"],), settings=("user",))
+
+
+def admin_uses(step: Step, _: StepResults) -> Uses:
+    """What a step of `AdminAccess.step` uses if the admin logs in; its input `key` is another signing key."""
+    inputs = step.inputs
+    keys = key_uses(inputs["admin_key"], inputs.get("key", ""))
+    return replace(keys, files=(*keys.files, inputs["bundle"]), clients=(inputs["host"],))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeEffects:
+    """What a change affects; this decides which preconditions it needs."""
+
+    user: str = ""
+    """The user who is changed."""
+    loses: str = ""
+    """The user who may stop being an approver."""
+    service: str = ""
+    """The quorum service whose approvals it needs."""
+
+    @property
+    def inputs(self) -> dict[str, str]:
+        """The inputs for a precondition."""
+        return {"user": self.user, "loses": self.loses, "service": self.service}
+
+
+class ChangePreconditions(Service):
+    """Checks a client host and its cluster before a change, and again before each step."""
+
+    def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
+        """Check the preconditions of a change now. Each can be checked again later."""
+        inputs = {"cluster_id": access.cluster_id, "host": access.host, "bundle": access.bundle, **effects.inputs}
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            inputs["host"] = console.host
+            base = Precondition(what="", holds=False, inputs=inputs)
+            return tuple(self._read(replace(base, key=key), console) for key in self._wanted(effects))
+
+    @property
+    def readers(self) -> Mapping[str, Reader]:
+        """The readers that check each precondition again, one at a time."""
+
+        def alone(precondition: Precondition, found: StepResults) -> Precondition:
+            with self.looking() as readers:
+                return readers[precondition.key](precondition, found)
+
+        return dict.fromkeys((*_READERS, CHANGEABLE), alone)
+
+    @contextmanager
+    def looking(self) -> Iterator[Mapping[str, Reader]]:
+        """The readers that check all preconditions again, with one cloudhsm-cli session for each client host."""
+        opened: dict[tuple[str, str], CliConsole] = {}
+        with ExitStack() as stack:
+
+            def look(precondition: Precondition, _: StepResults) -> Precondition:
+                place = precondition.inputs["cluster_id"], precondition.inputs["host"]
+                if place not in opened:
+                    opened[place] = stack.enter_context(self.connection.console.open(*place))
+                return self._read(precondition, opened[place])
+
+            yield dict.fromkeys((*_READERS, CHANGEABLE), look)
+
+    def _wanted(self, effects: ChangeEffects) -> Iterator[str]:
+        """The keys of the preconditions that a change needs."""
+        yield from (CONNECTED, CONFIGURED, NONE_MOVING)
+        if effects.user:
+            yield CHANGEABLE
+        if effects.loses:
+            yield APPROVERS
+        if effects.service:
+            yield APPROVED
+
+    def _read(self, precondition: Precondition, console: CliConsole) -> Precondition:
+        if precondition.key == CHANGEABLE:
+            return self._touchable(precondition)
+        return _READERS[precondition.key](
+            precondition, self.account.cluster(precondition.inputs["cluster_id"]), console
+        )
+
+    def _touchable(self, precondition: Precondition) -> Precondition:
+        """Check that the user does not belong to AWS."""
+        name = precondition.inputs["user"]
+        found = replace(precondition, what=f"{name} can be changed", holds=True)
+        try:
+            if name == KMS_USER:
+                self._check_key_store(precondition.inputs["cluster_id"])
+            check_may_touch(name, key_store=None)
+        except Denied as error:
+            return replace(found, holds=False, why=error.why, fix=error.hint)
+        return found
+
+    def _check_key_store(self, cluster_id: str) -> None:
+        """Refuse changes of KMS's user unless the cluster's key store is disconnected.
+
+        Raises:
+            Denied: a key store uses the user, or the key stores are unknown.
+        """
+        try:
+            stores = self.use(AwsKeyStores).all()
+        except (Denied, Unreachable):
+            check_may_touch(KMS_USER, key_store="")
+            return
+        for store in stores:
+            if store.cluster_id == cluster_id and store.state != "disconnected":
+                fix = f"hsmctl kms store disconnect {store.store_id}"
+                check_may_touch(KMS_USER, key_store=store.name, fix=fix)
+
+
+def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
+    """Check that enough approvers remain."""
+    name, values = precondition.inputs["loses"], console.quorum()[0]
+    what = f"{largest(values) + 1} approvers remain without {name}" if largest(values) else "no quorum is set"
+    try:
+        check_enough_left(console.users(), values, name)
+    except Conflict as error:
+        return replace(precondition, what=what, holds=False, why=f"{error.what}: {error.why}", fix=error.hint)
+    return replace(precondition, what=what, holds=True)
+
+
+def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
+    """Check that a bundle file is given if approvals are needed."""
+    needed, bundle = console.quorum()[0].get(precondition.inputs["service"]) or 0, precondition.inputs["bundle"]
+    return replace(
+        precondition,
+        what=f"a bundle file for {counted(needed, 'approval')} is given" if needed else "no approval is needed",
+        holds=not needed or bool(bundle),
+        why=bundle
+        if needed and bundle
+        else f"{counted(needed, 'approval')} needed, no bundle file given"
+        if needed
+        else "",
+        fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
+    )
+
+
+def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
+    """Check that the host is connected to every ACTIVE HSM."""
+    try:
+        seen, why = len(console.hsms()), ""
+    except HsmctlError as error:
+        seen, why = -1, str(error)
+    return replace(
+        precondition,
+        what=f"{console.host} is connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
+        holds=seen >= len(cluster.active_hsms),
+        why=why or f"connected to {seen}",
+        fix=f"hsmctl net probe --client {shell_word(console.host)}; hsmctl client check {shell_word(console.host)}",
+    )
+
+
+def _configured(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
+    """Check that the host's configuration names exactly the HSMs of the cluster."""
+    entry = console.configuration().of(cluster.cluster_id)
+    have = set(entry.addresses) if entry else set()
+    want = {address for hsm in cluster.hsms for address in (hsm.address, hsm.address6) if address}
+    named = {hsm.hsm_id for hsm in cluster.hsms if {hsm.address, hsm.address6} & have}
+    stale, lacking = sorted(have - want), [hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id not in named]
+    said = [
+        f"not in the cluster: {', '.join(stale)}" if stale else "",
+        f"missing: {', '.join(lacking)}" if lacking else "",
+    ]
+    return replace(
+        precondition,
+        what=f"the configuration on {console.host} names exactly the cluster's HSMs",
+        holds=not stale and not lacking,
+        why="; ".join(filter(None, said)) or f"{len(have)} addresses",
+        fix=f"hsmctl client configure {shell_word(console.host)}",
+    )
+
+
+def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Precondition:
+    """Check that no HSM is being added or removed."""
+    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if hsm.state in _MOVING]
+    return replace(
+        precondition,
+        what="no HSM is being added or removed",
+        holds=not moving,
+        why=", ".join(moving) or "from DescribeClusters",
+        fix=f"wait: hsmctl hsm list {cluster.cluster_id}",
+    )
+
+
+_READERS: dict[str, Callable[[Precondition, Cluster, CliConsole], Precondition]] = {
+    CONNECTED: _connected,
+    CONFIGURED: _configured,
+    NONE_MOVING: _settled,
+    APPROVERS: _approvers,
+    APPROVED: _approved,
+}

@@ -1,0 +1,427 @@
+"""Adds, removes and replaces HSMs, and scales a cluster: the plans and their steps."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.polling import Wait, until
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import (
+    add_steps,
+    check_created,
+    check_may_add,
+    compare_counts_step,
+    create_step,
+    find_hsm,
+    remove_steps,
+    wait_step,
+)
+from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, newest_ready
+from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
+from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.connection import Service
+
+DOCUMENTED_MOST = 28
+"""Documented maximum of HSMs in a cluster (user guide, limits). hsmctl only warns above it: AWS decides."""
+
+KEEP_IP_LEAVES = 3
+"""ACTIVE HSMs that must remain when an HSM is deleted before its replacement exists."""
+
+
+class Hsms(Service):
+    """Plans changes of the HSMs of a cluster; the clusters' playbook runs them."""
+
+    def plan_add(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> Plan:
+        """Add one HSM in each of `zones`, one after the other; a zone can be repeated.
+
+        Raises:
+            Conflict: the cluster's state or subnets do not allow it.
+        """
+        check_may_add(cluster, zones)
+        steps = add_steps(cluster, zones, self._healthy(cluster, waivers))
+        number = len(zones)
+        title = f"add {number} {'HSM' if number == 1 else 'HSMs'} to {cluster.cluster_id}"
+        return self._plan(title, cluster, steps, joining=number)
+
+    def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
+        """Delete these HSMs, given by id or IP address, one after the other.
+
+        Raises:
+            Conflict: the cluster has no such HSM.
+        """
+        hsms = [find_hsm(cluster, name) for name in dict.fromkeys(names)]
+        keep = Counter(hsm_counts(cluster))
+        keep.subtract(hsm.zone for hsm in hsms)
+        steps = self._removing(cluster, hsms, keep, {}, waivers)
+        number = len(hsms)
+        title = f"remove {number} {'HSM' if number == 1 else 'HSMs'} from {cluster.cluster_id}"
+        return self._plan(title, cluster, steps, leaving=hsms)
+
+    def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
+        """Scale to these counts by zone: add the missing HSMs first, then remove the surplus.
+
+        Raises:
+            Conflict: the cluster's state does not allow it, or the cluster already has these counts.
+        """
+        between = scale_change(
+            cluster, wanted, self.use(SafetyChecks).last_counts(cluster) if has_keys(cluster) else {}
+        )
+        if not between.add and not between.remove:
+            where = " ".join(f"{zone[-1:]}:{count}" for zone, count in sorted(wanted.items()))
+            raise Conflict(
+                f"{cluster.cluster_id} already has this size", where, f"hsmctl hsm list {cluster.cluster_id}"
+            )
+        steps: tuple[Step, ...] = ()
+        if between.add:
+            check_may_add(cluster, between.add)
+            steps = add_steps(cluster, between.add, self._healthy(cluster, waivers))
+        if between.add and between.remove:
+            steps = (*steps, compare_counts_step(cluster))
+        joining = Counter(between.add)
+        steps = (*steps, *self._removing(cluster, between.remove, wanted, joining, waivers))
+        title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {sum(wanted.values())} HSMs"
+        return self._plan(title, cluster, steps, joining=len(between.add), leaving=between.remove)
+
+    def plan_scale_to(self, cluster: Cluster, total: int, waivers: Waivers) -> Plan:
+        """Scale to this total, balanced over the zones; see `plan_scale`."""
+        return self.plan_scale(cluster, balanced_counts(cluster, total), waivers)
+
+    def plan_replace(self, cluster: Cluster, name: str, waivers: Waivers, *, keep_ip: bool) -> Plan:
+        """Replace an HSM: add a new one, compare the key counts, delete the old one.
+
+        With `keep_ip` the old HSM is deleted first and the new one gets its address.
+
+        Raises:
+            Conflict: the cluster has no such HSM, or too few HSMs would remain between deletion and creation.
+        """
+        hsm = find_hsm(cluster, name)
+        check_may_create_hsm(cluster, hsm.zone)
+        steps = self._in_place(cluster, hsm, waivers) if keep_ip else self._beside(cluster, hsm, waivers)
+        at = f" at {hsm.address}" if keep_ip else ""
+        return self._plan(f"replace {hsm.hsm_id} of {cluster.cluster_id}{at}", cluster, steps, leaving=[hsm], joining=1)
+
+    def _beside(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
+        zone, joining = hsm.zone, {hsm.zone: 1}
+        # The health of the HSM that is replaced does not matter, only that of the others.
+        healthy = self._healthy(cluster, waivers, frozenset({hsm.hsm_id}))
+        return (
+            *add_steps(cluster, [zone], healthy),
+            compare_counts_step(cluster),
+            *self._removing(cluster, [hsm], hsm_counts(cluster), joining, waivers),
+        )
+
+    def _in_place(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
+        remaining = [each for each in cluster.active_hsms if each.hsm_id != hsm.hsm_id]
+        if len(remaining) < KEEP_IP_LEAVES:
+            raise Conflict(
+                f"{hsm.hsm_id} cannot keep its address",
+                f"it is deleted first, and only {len(remaining)} ACTIVE HSMs would remain; {KEEP_IP_LEAVES} are needed",
+                "replace it without --keep-ip, or add an HSM first",
+            )
+        if not hsm.address:
+            raise Conflict(f"{hsm.hsm_id} has no IPv4 address", "--keep-ip needs one", "leave out --keep-ip")
+        keep = Counter(hsm_counts(cluster))
+        keep[hsm.zone] -= 1
+        wanted = keep[hsm.zone] + 1
+        return (
+            *self._removing(cluster, [hsm], keep, {}, waivers),
+            create_step(cluster, hsm.zone, wanted, "hsm_0", (), hsm.address),
+            wait_step(hsm.zone, wanted, "hsm_0"),
+        )
+
+    def _removing(
+        self,
+        cluster: Cluster,
+        hsms: Sequence[Hsm],
+        keep: Mapping[str, int],
+        joining: Mapping[str, int],
+        waivers: Waivers,
+    ) -> tuple[Step, ...]:
+        """Steps that check and delete these HSMs; if none remains, also one that waits for the backup."""
+        if not hsms:
+            return ()
+        leaving = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
+        before = self.use(SafetyChecks).before_removal(cluster, leaving, waivers)
+        to_nothing = not sum(keep.values()) and has_keys(cluster)
+        steps = remove_steps(cluster, hsms, before, joining, to_nothing=to_nothing)
+        return (*steps, wait_backup_step(cluster)) if to_nothing else steps
+
+    def _healthy(
+        self, cluster: Cluster, waivers: Waivers, leaving: frozenset[str] = frozenset()
+    ) -> tuple[Precondition, ...]:
+        return self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
+
+    def _plan(
+        self, title: str, cluster: Cluster, steps: tuple[Step, ...], *, joining: int = 0, leaving: Sequence[Hsm] = ()
+    ) -> Plan:
+        about = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}) if leaving else ()
+        total = len(existing_hsms(cluster)) + joining
+        warnings = []
+        if joining and total > DOCUMENTED_MOST:
+            warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
+        if leaving and not total - len(leaving) and has_keys(cluster):
+            warnings.append(
+                "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup"
+            )
+        return self.connection.plan(
+            "cluster", title, cluster, steps, about, warnings=tuple(warnings), cost=self._cost(joining - len(leaving))
+        )
+
+    def _cost(self, more: int) -> str:
+        """The change of the cost, as text."""
+        if self.context.price_per_hour is None or not more:
+            return ""
+        return f"{more * self.context.price_per_hour:+.2f} USD per hour"
+
+
+def wanted_counts(cluster: Cluster, total: int | None, each: int | None) -> Mapping[str, int]:
+    """The counts by zone for the options `--to` or `--per-az`.
+
+    Raises:
+        UsageError: neither or both are given.
+    """
+    if (total is None) == (each is None):
+        raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
+    if each is not None:
+        return dict.fromkeys(cluster.subnets, each)
+    return balanced_counts(cluster, total or 0)
+
+
+def wait_backup_step(cluster: Cluster) -> Step:
+    """Wait for the backup that CloudHSM takes when an HSM is deleted, and record its id."""
+    return Step(
+        action=ClusterAction.WAIT_BACKUP,
+        says="wait until the new backup is READY, and record its id",
+        effect=Effect.WAIT,
+        inputs={"cluster": cluster.cluster_id},
+        permissions=("cloudhsm:DescribeBackups",),
+    )
+
+
+_LIMIT = timedelta(hours=1)
+_REPLACED_WITHIN = timedelta(minutes=10)
+"""How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
+
+
+class HsmRunners(Service):
+    """Runs the steps of `hsm_steps`."""
+
+    def runners(self) -> Mapping[str, Runner]:
+        """The runner of each step."""
+        return {
+            ClusterAction.CREATE_HSM: Runner(self._create, self._created, self._known, late=self.connection.grace_time),
+            ClusterAction.WAIT_HSM: Runner(self._wait),
+            ClusterAction.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups, fresh_checks=True),
+            ClusterAction.WAIT_GONE: Runner(self._wait_gone),
+            ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
+            ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
+        }
+
+    def _known(self, step: Step, found: StepResults) -> StepResults:
+        self.plane.prepare()
+        return {"known_hsms": " ".join(hsm.hsm_id for hsm in self._there(step, found))}
+
+    def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        there_now = self._there(step, found)
+        if len(there_now) >= int(step.inputs["wanted"]):
+            yield f"{step.inputs['zone']} has {len(there_now)} HSMs already"
+            return {}
+        yield "calling CreateHsm"
+        hsm = self.plane.create_hsm(found["cluster_id"], step.inputs["zone"], step.inputs.get("address"))
+        return {step.inputs["name"]: hsm.hsm_id}
+
+    def _created(self, step: Step, found: StepResults) -> StepResults | None:
+        """Done if the zone has the wanted number of HSMs: CreateHsm worked although its answer was lost."""
+        there_now = self._there(step, found)
+        if len(there_now) < int(step.inputs["wanted"]):
+            return None
+        known = found.get("known_hsms", "").split()
+        made = sorted((hsm for hsm in there_now if hsm.hsm_id not in known), key=_is_older)
+        return {step.inputs["name"]: made[0].hsm_id} if made else {}
+
+    def _wait(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile."""
+        zone, wanted = step.inputs["zone"], int(step.inputs["wanted"])
+        hsm_id, missing_since = found.get(step.inputs["name"], ""), list[float]()
+
+        def look() -> Cluster:
+            cluster = self.account.cluster(found["cluster_id"])
+            listed = len(existing_hsms(cluster, zone)) >= wanted
+            # While the new HSM is not listed yet, one that has failed is an earlier one.
+            check_created(cluster, _awaited(cluster, zone, hsm_id) if listed else {hsm_id})
+            if listed:
+                missing_since.clear()
+            else:
+                missing_since.append(self.clock.monotonic())
+                self._check_missing(cluster, step, found, missing_since[0])
+            return cluster
+
+        cluster = yield from until(
+            look,
+            lambda cluster: _arrived(cluster, zone, wanted, hsm_id),
+            lambda cluster: _moving(cluster, zone),
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LIMIT,
+        )
+        addresses = {hsm.hsm_id: hsm.address or "" for hsm in existing_hsms(cluster, zone)}
+        return {f"{step.inputs['name']}_address": addresses[hsm_id]} if hsm_id in addresses else {}
+
+    def _check_missing(self, cluster: Cluster, step: Step, found: StepResults, since: float) -> None:
+        """Stop waiting if an HSM disappeared and was not replaced in time."""
+        if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
+            hsm_id = found.get(step.inputs["name"], f"an HSM in {step.inputs['zone']}")
+            raise Conflict(
+                f"{hsm_id} does not exist any more",
+                f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
+                f"hsmctl hsm list {cluster.cluster_id}",
+            )
+
+    def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        there_now = self._there(step, found)
+        if len(there_now) <= int(step.inputs["keep"]):
+            yield f"{step.inputs['zone']} has {len(there_now)} HSMs already"
+            return {}
+        hsm = _place(step, [hsm for hsm in there_now if hsm.hsm_id not in found.values()])
+        if hsm.hsm_id != step.inputs["hsm"]:
+            yield f"CloudHSM replaced {step.inputs['hsm']} with {hsm.hsm_id}"
+        known = self._known_backups(step, found)
+        yield "calling DeleteHsm"
+        self.plane.delete_hsm(found["cluster_id"], hsm.hsm_id)
+        return known
+
+    def _known_backups(self, step: Step, found: StepResults) -> StepResults:
+        """Before the last HSM is deleted: the ids of all backups, to recognize the new one later."""
+        if "last" not in step.inputs:
+            return {}
+        return {"known_backups": " ".join(each.backup_id for each in self.plane.backups(found["cluster_id"]))}
+
+    def _deleted(self, step: Step, found: StepResults) -> StepResults | None:
+        """Done if the zone has no more HSMs than it should keep."""
+        if len(self._there(step, found)) > int(step.inputs["keep"]):
+            return None
+        return {name: value for name, value in found.items() if name == "known_backups"}
+
+    def _wait_gone(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        """Wait until AWS does not list the HSM any more; it can be listed for minutes after DeleteHsm was accepted."""
+        zone, awaited = step.inputs["zone"], {step.inputs["hsm"]}
+        listed = {hsm.hsm_id: hsm for hsm in self.account.cluster(found["cluster_id"]).hsms if hsm.zone == zone}
+        if not awaited & listed.keys():
+            # CloudHSM had replaced it, so the HSM that was deleted has another id.
+            awaited = {name for name, hsm in listed.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
+        yield from until(
+            lambda: self.account.cluster(found["cluster_id"]),
+            lambda cluster: (
+                cluster.state is not ClusterState.UPDATE_IN_PROGRESS
+                and not any(hsm.hsm_id in awaited and hsm.state is not HsmState.DELETED for hsm in cluster.hsms)
+            ),
+            lambda cluster: _moving(cluster, zone),
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LIMIT,
+        )
+        return {}
+
+    def _wait_counts(self, _: Step, found: StepResults) -> Wait[StepResults]:
+        yield from until(
+            lambda: self.use(SafetyChecks).counts(self.account.cluster(found["cluster_id"])),
+            lambda counts: counts.holds,
+            lambda counts: counts.why,
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LIMIT,
+        )
+        return {}
+
+    def _wait_backup(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        """Wait for a READY backup that did not exist before the last HSM was deleted.
+
+        Raises:
+            Unreachable: no new backup appeared in time.
+        """
+        cluster_id, known = found["cluster_id"], found.get("known_backups", "").split()
+
+        def new() -> Backup | None:
+            return newest_ready([b for b in self.plane.backups(cluster_id) if b.backup_id not in known], cluster_id)
+
+        try:
+            backup = yield from until(
+                new,
+                lambda backup: backup is not None,
+                lambda _: "no new READY backup yet",
+                clock=self.clock,
+                every=self.connection.poll_interval,
+                limit=_LIMIT,
+            )
+        except Unreachable as error:
+            raise Unreachable(step.says, error.why, f"hsmctl backup list {cluster_id}") from error
+        return {"backup_id": backup.backup_id} if backup else {}
+
+    def _there(self, step: Step, found: StepResults) -> tuple[Hsm, ...]:
+        """The HSMs of the step's zone that exist or are being created."""
+        return existing_hsms(self.account.cluster(found["cluster_id"]), step.inputs["zone"])
+
+
+def _place(step: Step, there_now: Sequence[Hsm]) -> Hsm:
+    """The HSM that a step deletes: the planned one, or the one that CloudHSM replaced it with.
+
+    `there_now` are the HSMs of its zone without those that the operation created itself.
+
+    Raises:
+        OperationFailed: it is unclear which HSM is the replacement.
+    """
+    inputs = step.inputs
+    for hsm in there_now:
+        if hsm.hsm_id == inputs["hsm"]:
+            return hsm
+    for hsm in there_now:
+        if hsm.address and hsm.address == inputs["address"]:
+            return hsm
+    new = [hsm for hsm in there_now if hsm.hsm_id not in inputs["known"].split()]
+    if len(new) == 1:
+        return new[0]
+    raise OperationFailed(
+        f"{inputs['hsm']} does not exist any more",
+        f"{inputs['zone']} has {len(new)} new HSMs, and it is unclear which one replaced it",
+        "choose an HSM: hsmctl hsm list, then hsmctl hsm remove ID",
+    )
+
+
+def _awaited(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
+    """The new HSM, or all new HSMs of its zone if its id is unknown or CloudHSM replaced it."""
+    ids = {hsm.hsm_id for hsm in cluster.hsms}
+    failed = {hsm.hsm_id for hsm in existing_hsms(cluster, zone) if hsm.creation_failed}
+    return {hsm_id} if hsm_id in ids else failed or {"none"}
+
+
+def _is_older(hsm: Hsm) -> bool:
+    return hsm.state is not HsmState.CREATE_IN_PROGRESS
+
+
+def _arrived(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
+    """Whether a zone has the wanted number of HSMs, none is being created, and the HSM `hsm_id` is ACTIVE.
+
+    The cluster can be UPDATE_IN_PROGRESS for a while; until then AWS refuses the next change.
+    """
+    hsms = existing_hsms(cluster, zone)
+    awaited = [hsm for hsm in hsms if hsm.state is HsmState.CREATE_IN_PROGRESS or hsm.hsm_id == hsm_id]
+    updating = cluster.state is ClusterState.UPDATE_IN_PROGRESS
+    return len(hsms) >= wanted and not updating and all(hsm.state is HsmState.ACTIVE for hsm in awaited)
+
+
+def _moving(cluster: Cluster, zone: str) -> str:
+    """The HSMs of a zone that are not ACTIVE, as text."""
+    moving = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
+    told = (f"{hsm.hsm_id} is {hsm.state}" + (f": {hsm.message}" if hsm.message else "") for hsm in moving)
+    return (
+        ", ".join(told)
+        or f"{cluster.cluster_id} is {cluster.state}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
+    )

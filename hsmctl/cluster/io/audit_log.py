@@ -1,0 +1,103 @@
+"""The audit logs of HSMs in CloudWatch Logs (user guide, get-hsm-audit-logs-using-cloudwatch)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+from hsmctl.aws.errors import translated
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.cluster.rules.audit_log import AuditEntry, entry
+from hsmctl.connection import Service
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AuditLogEntries:
+    """Entries of a log stream in a period."""
+
+    entries: Sequence[AuditEntry]
+    unreadable: int = 0
+    """Number of events that are not audit entries."""
+
+
+_MAX_ENTRIES = 250_000
+"""Most entries to read of one HSM's audit log."""
+
+
+_STREAM_TIME_DELAY = timedelta(hours=2)
+"""CloudWatch Logs may report a stream's last event time this late (API reference: usually within an hour)."""
+
+
+class AwsAuditLog(Service):
+    """status.ports.AuditLog over CloudWatch Logs."""
+
+    def streams(self, cluster_id: str, since: datetime) -> tuple[str, ...]:
+        """The HSMs with log entries since then.
+
+        Raises:
+            Conflict: there is no log group.
+            Denied: IAM does not allow logs:DescribeLogStreams.
+            Unreachable: CloudWatch Logs did not answer.
+        """
+        oldest = (since - _STREAM_TIME_DELAY).timestamp() * 1000
+        asked: dict[str, Any] = {"logGroupName": _group(cluster_id)}
+        found: list[str] = []
+        with translated("logs:DescribeLogStreams"):
+            try:
+                while True:
+                    page = self.aws.client("logs").describe_log_streams(**asked)
+                    found += [
+                        raw["logStreamName"]
+                        for raw in page["logStreams"]
+                        if raw.get("lastEventTimestamp", oldest) >= oldest
+                    ]
+                    if not page.get("nextToken"):
+                        return tuple(found)
+                    asked["nextToken"] = page["nextToken"]
+            except self.aws.client("logs").exceptions.ResourceNotFoundException as error:
+                raise Conflict(
+                    f"no log group {_group(cluster_id)}",
+                    "CloudHSM has not delivered audit logs for this cluster",
+                    "check that the role AWSServiceRoleForCloudHSM exists and may create log groups",
+                ) from error
+
+    def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
+        """The entries of one HSM.
+
+        Raises:
+            Denied: IAM does not allow logs:FilterLogEvents.
+            Unreachable: CloudWatch Logs did not answer.
+        """
+        asked: dict[str, Any] = {
+            "logGroupName": _group(cluster_id),
+            "logStreamNames": [hsm_id],
+            "startTime": int(since.timestamp() * 1000),
+            "endTime": int(until.timestamp() * 1000),
+        }
+        read: list[AuditEntry | None] = []
+        with translated("logs:FilterLogEvents"):
+            while True:
+                page = self.aws.client("logs").filter_log_events(**asked)
+                read += [_entry(raw["message"]) for raw in page["events"]]
+                if len(read) > _MAX_ENTRIES:
+                    why = f"more than {_MAX_ENTRIES:,} entries in this period"
+                    raise Unreachable(f"audit log of {hsm_id}", why, "choose a shorter period with --since")
+                if not page.get("nextToken"):
+                    break
+                asked["nextToken"] = page["nextToken"]
+        entries = [each for each in read if each is not None]
+        return AuditLogEntries(entries=entries, unreadable=len(read) - len(entries))
+
+
+def _group(cluster_id: str) -> str:
+    return f"/aws/cloudhsm/{cluster_id}"
+
+
+def _entry(text: str) -> AuditEntry | None:
+    """The audit entry, or None if the text is not one."""
+    try:
+        return entry(text)
+    except ValueError:
+        return None

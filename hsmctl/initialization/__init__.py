@@ -1,0 +1,1 @@
+"""Initializing and activating clusters: hardware check, signature, first admins."""

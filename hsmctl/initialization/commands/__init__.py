@@ -1,0 +1,1 @@
+"""`cluster init` and `cluster activate`."""

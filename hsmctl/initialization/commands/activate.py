@@ -1,0 +1,43 @@
+"""`cluster activate`: set the first admin's password and create a second admin."""
+
+from __future__ import annotations
+
+import click
+
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import verb
+from hsmctl.initialization.activation import Activations
+
+
+@verb(
+    "activate",
+    "hsmctl cluster activate --sink file:/media/a/admin --second-sink file:/media/b/admin2 --confirm 3d4e5f",
+    "hsmctl cluster activate --sink keyring:hsm/admin --second-sink file:/media/b/anna --second-admin anna --dry-run",
+)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option(
+    "--sink",
+    "first",
+    metavar="WHERE",
+    default="",
+    help="Where to save the admin's new password: file:PATH or keyring:SERVICE/USER.",
+)
+@click.option("--second-sink", "second", metavar="WHERE", default="", help="Where to save the second admin's password.")
+@click.option(
+    "--second-admin", "name", metavar="NAME", default="admin2", show_default=True, help="Name of the second admin."
+)
+@changes
+def activate(session: Session, cluster: str | None, first: str, second: str, name: str, options: ChangeOptions) -> int:
+    """Activate an initialized cluster. Saves new passwords for two admins, sets them and tests both logins."""
+
+    def plan() -> Plan:
+        found = session.connection.account.only(cluster)
+        return session.connection.use(Activations).plan(found, first, second, name)
+
+    return run_change(session, options, plan)
+
+
+verbs = (activate,)

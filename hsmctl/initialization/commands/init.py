@@ -1,0 +1,390 @@
+"""`cluster init`: initialize a cluster, all steps at once or one command for each."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+
+import click
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.output_files import write_output
+from hsmctl.base.settings import ContextKind
+from hsmctl.base.text_format import instant
+from hsmctl.change.rules.uses import absolute
+from hsmctl.cli.change import ChangeOptions, begin, changes, run_change
+from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
+from hsmctl.cli.session import Session
+from hsmctl.cli.table import details
+from hsmctl.cli.verb import Noun, verb
+from hsmctl.cli.view import Check, Level, Page, View
+from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
+from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.initialization.initialization import Initializations
+from hsmctl.state.rules.initialization import Initialization
+from hsmctl.token.rules.key_name import KeyName
+
+FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+def authority_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options that choose the CA; the command gets the choice as `authority`."""
+
+    @functools.wraps(function)
+    def call(session: Session, *values: object, **others: object) -> int:
+        typed = {name: others.pop(name) for name in _CA_OPTIONS}
+        return function(session, *values, authority=_named_authority(session, typed), **others)
+
+    for option in reversed(_CA_DECLARED):
+        option(call)
+    return call
+
+
+_CA_DECLARED = (
+    click.option(
+        "--ca-key",
+        metavar="KEY",
+        help="Encrypted private key of your CA (PEM file), or the name of the key on --ca-token.",
+    ),
+    click.option("--ca-cert", type=FILE, help="Certificate of your CA, or its chain up to the root (PEM)."),
+    click.option(
+        "--ca-token", metavar="NAME", help="Token that holds the CA's key. Without --ca-cert, also its certificate."
+    ),
+    click.option(
+        "--ca-key-out",
+        type=OutputPath(NEW_CA_KEY, dir_okay=False),
+        help="Create a new CA: write its key to this file and its certificate to FILE.crt.",
+    ),
+    click.option("--ca-name", metavar="NAME", default="CloudHSM customer CA", help="Common name of the new CA."),
+    click.option(
+        "--ca-passphrase-file", type=FILE, help="File with the passphrase of the CA's key; only its owner may read it."
+    ),
+    click.option(
+        "--accept-software-ca", metavar="REASON", default="", help="Allow a CA key in a file in a protected context."
+    ),
+    click.option("--signed-cert", type=FILE, help="Certificate signed by your offline CA (PEM)."),
+    click.option("--trust-anchor", type=FILE, help="Certificate of the offline CA, or its chain up to the root (PEM)."),
+)
+_CA_OPTIONS = (
+    "ca_key",
+    "ca_cert",
+    "ca_token",
+    "ca_key_out",
+    "ca_name",
+    "ca_passphrase_file",
+    "accept_software_ca",
+    "signed_cert",
+    "trust_anchor",
+)
+
+
+def _named_authority(session: Session, typed: Mapping[str, object]) -> dict[str, str]:
+    """The chosen CA in the form that plans store; the default in the lab is the lab's own CA.
+
+    Raises:
+        UsageError: the options do not fit together.
+    """
+    told = {name: absolute(value) if isinstance(value, Path) else str(value) for name, value in typed.items() if value}
+    extra = {"accepted": told["accept_software_ca"]} if "accept_software_ca" in told else {}
+    if "ca_passphrase_file" in told:
+        extra["passphrase_file"] = told["ca_passphrase_file"]
+    chosen = [name for name in ("ca_key", "ca_key_out", "signed_cert") if name in told]
+    if len(chosen) > 1:
+        options = " and ".join(f"--{name.replace('_', '-')}" for name in chosen)
+        raise UsageError("which CA", f"{options} exclude each other", "use one of them")
+    if "ca_token" in told:
+        return _on_token(session, told)
+    if "ca_key" in told and "ca_cert" in told:
+        return {"ca": "file", "key": absolute(told["ca_key"]), "certificate": told["ca_cert"], **extra}
+    if "ca_key_out" in told:
+        key = told["ca_key_out"]
+        return {"ca": "new", "key": key, "certificate": f"{key}.crt", "name": told["ca_name"], **extra}
+    if "signed_cert" in told and "trust_anchor" in told:
+        return {"ca": "offline", "signed": told["signed_cert"], "anchor": told["trust_anchor"]}
+    if not chosen and session.connection.context.kind is ContextKind.LAB:
+        return {"ca": "context"}
+    raise UsageError(
+        "no CA given", "the CSR needs a CA that signs it", "--ca-key FILE --ca-cert FILE, or --ca-token NAME"
+    )
+
+
+def _on_token(session: Session, told: Mapping[str, str]) -> dict[str, str]:
+    """A CA whose key is on a token of the context.
+
+    Raises:
+        UsageError: the options do not fit together, or the key's name cannot be read.
+        Conflict: the context has no such token.
+    """
+    if "ca_key" not in told or "ca_key_out" in told or "signed_cert" in told:
+        raise UsageError("which CA key", f"--ca-token {told['ca_token']} needs --ca-key", "hsmctl key list")
+    if "ca_passphrase_file" in told:
+        why = "the PIN comes from the token's entry in the context"
+        raise UsageError("--ca-passphrase-file", why, "hsmctl config show")
+    KeyName.parse(told["ca_key"])
+    known = [entry.name for entry in session.connection.context.tokens]
+    if told["ca_token"] not in known:
+        why = f"tokens of the context: {', '.join(known) or 'none'}"
+        raise Conflict(f"no token {told['ca_token']}", why, "hsmctl config show")
+    certificate = {"certificate": told["ca_cert"]} if "ca_cert" in told else {}
+    return {"ca": "token", "token": told["ca_token"], "key": told["ca_key"], **certificate}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InitializationRow:
+    """How far the initialization of a cluster is."""
+
+    cluster_id: str
+    state: str
+    stage: str
+    next: str
+    """The next command, or what to wait for."""
+    critical: str | None
+    """Why this state must not be left as it is."""
+    identity: str | None
+    """verified, UNVERIFIED, or null if the hardware was not checked yet."""
+    unverified_reason: str | None
+    statements: tuple[str, ...]
+    """What was verified, one sentence each."""
+    csr_sha256: str | None
+    signed_sha256: str | None
+    anchor_sha256: str | None
+    signed_by: str | None
+    submitted_at: datetime | None
+    transcript: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CsrRow:
+    """The certificate signing request of a cluster."""
+
+    cluster_id: str
+    csr: str
+    csr_sha256: str
+    """SHA-256 of the request as DER, to compare by telephone."""
+
+
+def _identity_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options that say how the hardware is verified; the command gets them as `identity`."""
+
+    @functools.wraps(function)
+    def call(
+        *values: object, aws_root: Path | None, manufacturer_root: Path | None, skip_identity: str, **named: object
+    ) -> int:
+        if (aws_root is None) != (manufacturer_root is None):
+            raise UsageError(
+                "root certificates", "one of two is missing", "give both --aws-root and --manufacturer-root"
+            )
+        typed = {"aws_root": aws_root, "manufacturer_root": manufacturer_root}
+        roots = {name: absolute(path) for name, path in typed.items() if path}
+        identity = {"skip": skip_identity} if skip_identity else roots
+        return function(*values, identity=identity, **named)
+
+    for option in (
+        click.option(
+            "--skip-identity",
+            metavar="REASON",
+            default="",
+            help="Skip the hardware check. The cluster stays marked UNVERIFIED.",
+        ),
+        click.option(
+            "--manufacturer-root",
+            type=FILE,
+            help="File with the manufacturer's root certificates, or their zip archive.",
+        ),
+        click.option("--aws-root", type=FILE, help="File with AWS's root certificate, obtained out of band."),
+    ):
+        option(call)
+    return call
+
+
+@verb(
+    "run",
+    "hsmctl cluster init --aws-root aws.pem --manufacturer-root marvell.pem --ca-key ca.key --ca-cert ca.crt",
+    "hsmctl cluster init --ca-token vault --ca-key customer-ca --ca-cert ca.crt --dry-run",
+    "hsmctl cluster init run --ca-key-out /media/ca/ca.key",
+    "hsmctl --lab cluster init run cluster-a2b3c4d5e6f --dry-run",
+)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@_identity_options
+@authority_options
+@changes
+def run(
+    session: Session, cluster: str | None, identity: dict[str, str], authority: dict[str, str], options: ChangeOptions
+) -> int:
+    """Run all steps of the initialization. Adds an HSM, verifies its hardware, signs its CSR and submits it to AWS."""
+    return run_change(
+        session,
+        options,
+        lambda: session.connection.use(Initializations).plan(
+            session.connection.account.only(cluster), authority, identity
+        ),
+    )
+
+
+@verb("csr", "hsmctl cluster init csr", "hsmctl cluster init csr --out request.pem")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option("--out", type=OutputPath(CSR_FILE, dir_okay=False), help="Write the CSR to this file, for an offline CA.")
+@click.option("--restart", is_flag=True, help="Start again with the current CSR; verify and sign again.")
+@click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
+def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
+    """Save the CSR and certificates of the first HSM, and show the CSR."""
+    begin(session, ChangeOptions(break_glass=break_glass))
+    found = session.connection.account.only(cluster)
+    ceremony = session.connection.use(Initializations).fetch(found, restart=restart)
+    text = found.certificates.csr or ""
+    if out is not None:
+        write_output(out, CSR_FILE, text.encode())
+    shown = CsrRow(cluster_id=found.cluster_id, csr=text, csr_sha256=ceremony.csr_sha256)
+    return session.show(CSR, shown, region=found.region)
+
+
+@verb(
+    "verify",
+    "hsmctl cluster init verify --aws-root AWS_CloudHSM_Root-G1.crt --manufacturer-root liquidsecurity2.crt",
+    'hsmctl cluster init verify --skip-identity "roots not at hand, test cluster"',
+)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@_identity_options
+@click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
+def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
+    """Verify that the first HSM is genuine hardware. Possible only before `submit`."""
+    begin(session, ChangeOptions(break_glass=break_glass))
+    found = session.connection.account.only(cluster)
+    session.connection.use(Initializations).verify(found, identity, identity.get("skip", ""))
+    return _show(session, found)
+
+
+@verb(
+    "sign",
+    "hsmctl cluster init sign --ca-key ca.key --ca-cert ca.crt",
+    "hsmctl cluster init sign --ca-token vault --ca-key pkcs11:object=customer-ca",
+    "hsmctl cluster init sign --signed-cert signed.pem --trust-anchor root.pem",
+)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@authority_options
+@click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
+def sign(session: Session, cluster: str | None, authority: dict[str, str], break_glass: str) -> int:
+    """Sign the CSR with your CA. An offline CA's certificate is given with --signed-cert."""
+    begin(session, ChangeOptions(break_glass=break_glass))
+    found = session.connection.account.only(cluster)
+    session.connection.use(Initializations).sign(found, authority)
+    return _show(session, found)
+
+
+@verb("submit", "hsmctl cluster init submit --confirm 3d4e5f", "hsmctl cluster init submit --dry-run")
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@changes
+def submit(session: Session, cluster: str | None, options: ChangeOptions) -> int:
+    """Send the signed certificate and the trust anchor to AWS. Neither can be changed later."""
+    return run_change(
+        session,
+        options,
+        lambda: session.connection.use(Initializations).plan_submit(session.connection.account.only(cluster)),
+    )
+
+
+@verb("status", "hsmctl cluster init status", "hsmctl cluster init status -o nagios", checks=True)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+def status(session: Session, cluster: str | None) -> int:
+    """Show the next step of the initialization. Exit 1 if the cluster is at risk."""
+    return _show(session, session.connection.account.only(cluster))
+
+
+class _Init(Noun):
+    """`cluster init` without a verb means `cluster init run`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Insert `run` if no verb is given."""
+        if not args or args[0] not in (*self.list_commands(ctx), "-h", "--help"):
+            args = ["run", *args]
+        return super().parse_args(ctx, args)
+
+
+noun = _Init("init", "Initialize a cluster; without a verb, all steps.", run, csr, verify, sign, submit, status)
+verbs = (noun,)
+
+
+def _show(session: Session, cluster: Cluster) -> int:
+    """Show how far the initialization is; exit 1 if the cluster is at risk."""
+    service = session.connection.use(Initializations)
+    where = service.standing(cluster)
+    remembered = service.connection.initializations.load(cluster.cluster_id)
+    shown = _shown(cluster, remembered, where, service.connection.initializations.transcript(cluster.cluster_id))
+    code = ExitCode.NO if where.critical else ExitCode.OK
+    return session.show(STATUS, shown, region=cluster.region, code=code)
+
+
+def _shown(
+    cluster: Cluster, ceremony: Initialization, where: InitializationStatus, transcript: tuple[str, ...]
+) -> InitializationRow:
+    verified = "verified" if ceremony.statements else None
+    return InitializationRow(
+        cluster_id=cluster.cluster_id,
+        state=cluster.state,
+        stage=where.stage,
+        next=where.next,
+        critical=where.critical or None,
+        identity="UNVERIFIED" if ceremony.unverified else verified,
+        unverified_reason=ceremony.unverified or None,
+        statements=ceremony.statements,
+        csr_sha256=ceremony.csr_sha256 or None,
+        signed_sha256=ceremony.signed_sha256 or None,
+        anchor_sha256=ceremony.anchor_sha256 or None,
+        signed_by=ceremony.signed_by or None,
+        submitted_at=ceremony.submitted_at,
+        transcript=transcript,
+    )
+
+
+def _lines(shown: InitializationRow, page: Page) -> Iterator[str]:
+    mark = Mark.BAD if shown.critical else Mark.REPORTED if shown.stage == InitializationStep.ACTIVE else Mark.ATTENTION
+    yield f"{mark.glyph} {shown.cluster_id} is {shown.state.upper()}: {shown.stage}"
+    if shown.critical:
+        yield f"  {shown.critical}"
+    yield f"  next: {shown.next}"
+    yield ""
+    yield from details(
+        [
+            ("identity", " ".join(part for part in (shown.identity, shown.unverified_reason) if part)),
+            ("csr", f"SHA-256 {shown.csr_sha256}" if shown.csr_sha256 else ""),
+            ("certificate", f"SHA-256 {shown.signed_sha256}" if shown.signed_sha256 else ""),
+            ("trust anchor", f"SHA-256 {shown.anchor_sha256}" if shown.anchor_sha256 else ""),
+            ("signed by", shown.signed_by or ""),
+            ("submitted", instant(shown.submitted_at) if shown.submitted_at else ""),
+        ]
+    )
+    for sentence in shown.statements:
+        what, _, fingerprint = sentence.partition(", SHA-256 ")
+        yield f"{(Mark.ATTENTION if what.startswith('warning') else Mark.PROVED).glyph} {what}"
+        if fingerprint:
+            yield f"    {fingerprint[:47]}"
+            yield f"    {fingerprint[48:]}"
+    if page.wide:
+        yield from ("", *shown.transcript)
+
+
+def _check(shown: InitializationRow) -> Check:
+    level = (
+        Level.CRITICAL if shown.critical else Level.OK if shown.stage == InitializationStep.ACTIVE else Level.WARNING
+    )
+    return Check(level=level, says=f"{shown.cluster_id} {shown.stage}: {shown.critical or shown.next}", figures={})
+
+
+CSR: View[CsrRow] = View(
+    schema="cluster.init.csr@1",
+    document=CsrRow,
+    lines=lambda request, _: [*request.csr.splitlines(), f"SHA-256 {request.csr_sha256}"],
+    names=lambda request: [request.csr_sha256],
+)
+STATUS: View[InitializationRow] = View(
+    schema="cluster.init.status@1",
+    document=InitializationRow,
+    lines=_lines,
+    names=lambda shown: [shown.stage],
+    check=_check,
+)

@@ -1,0 +1,293 @@
+"""Initializes clusters: fetches and verifies the CSR, has it signed and submits it, step by step or as one plan."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import timedelta
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.polling import Wait, until
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
+from hsmctl.cluster.rules.hsm_steps import add_steps, check_created
+from hsmctl.cluster.rules.initialization import (
+    InitializationStatus,
+    check_may_submit,
+    check_same_ca,
+    check_unchanged,
+    expiry_warnings,
+    fetch_step,
+    initialization_status,
+    sign_step,
+    sign_uses,
+    submit_step,
+    verify_step,
+    verify_uses,
+)
+from hsmctl.cluster.rules.scale import emptiest_zones
+from hsmctl.connection import Service
+from hsmctl.initialization.io.ca_choice import NamedAuthorities
+from hsmctl.initialization.io.hardware_identity import HardwareRoots
+from hsmctl.state.rules.initialization import Initialization
+
+CSR, SIGNED, ANCHOR = "csr.pem", "signed.pem", "anchor.pem"
+_NEW_CA = "new-ca.pem"
+"""The certificate of a CA that was made for the cluster; it tells that CA's files from others of the same name."""
+_SHOWN = {"hsm": "hsm.pem", "aws_hardware": "aws-hardware.pem", "manufacturer_hardware": "manufacturer-hardware.pem"}
+"""Files for the certificates that AWS shows only until the cluster is initialized."""
+
+_LIMIT = timedelta(hours=1)
+
+
+class Initializations(Service):
+    """Initializes clusters; the clusters' playbook runs its plans."""
+
+    def standing(self, cluster: Cluster) -> InitializationStatus:
+        """The current step of the initialization and the next one."""
+        return initialization_status(
+            cluster, self.connection.initializations.load(cluster.cluster_id), self._csr_sha256(cluster)
+        )
+
+    def fetch(self, cluster: Cluster, *, restart: bool = False) -> Initialization:
+        """Store the cluster's CSR and certificates; `restart` replaces the stored ones.
+
+        Raises:
+            Conflict: there is no CSR yet, or it has changed since it was fetched.
+        """
+        name, now = cluster.cluster_id, self._csr_sha256(cluster)
+        ceremony = self.connection.initializations.load(name)
+        if not restart:
+            check_unchanged(name, ceremony.signed_csr_sha256, now, "signed")
+            check_unchanged(name, ceremony.csr_sha256, now, "fetched")
+        if not now:
+            check_created(cluster)
+            check_unchanged(name, "", now, "fetched")
+        if ceremony.csr_sha256 == now:
+            return ceremony
+        shown = {file: getattr(cluster.certificates, field) for field, file in _SHOWN.items()}
+        csr = cluster.certificates.csr or ""
+        self.connection.initializations.keep(name, {CSR: csr, **{file: text for file, text in shown.items() if text}})
+        return self._remember(Initialization(cluster_id=name, csr_sha256=now), "csr fetched", csr_sha256=now)
+
+    def verify(self, cluster: Cluster, roots: Mapping[str, str], skip: str = "") -> Initialization:
+        """Verify the hardware against both root certificates; `skip` is a reason to accept it without verification.
+
+        Raises:
+            Denied: a certificate is expired or was not issued by its issuer, or the CSR has another key.
+            Conflict: the CSR has changed.
+            UsageError: no root certificates are given.
+        """
+        ceremony = self.fetch(cluster)
+        if skip:
+            told = replace(ceremony, verified_sha256=ceremony.csr_sha256, unverified=skip, statements=())
+            return self._remember(told, "identity UNVERIFIED", reason=skip)
+        hardware = self.use(HardwareRoots).verifier(roots)
+        if hardware is None:
+            hint = "--aws-root FILE --manufacturer-root FILE, or hardware_roots in the context"
+            raise UsageError("hardware not verified", "no root certificates", hint)
+        said = hardware.verify(cluster.certificates)
+        # This verifies the hardware of the current CSR, so an earlier UNVERIFIED mark is removed.
+        told = replace(ceremony, verified_sha256=ceremony.csr_sha256, statements=said, unverified="")
+        return self._remember(told, "identity verified", statements=said)
+
+    def sign(self, cluster: Cluster, named: Mapping[str, str]) -> Initialization:
+        """Sign the CSR with the chosen CA, or take the certificate that an offline CA signed.
+
+        Raises:
+            Conflict: the hardware is not verified, the CSR has changed, or the certificate breaks a rule of CloudHSM.
+            Denied: the CA's passphrase or PIN is wrong.
+        """
+        name = cluster.cluster_id
+        ceremony = self.connection.initializations.load(name)
+        now = self._csr_sha256(cluster)
+        check_unchanged(name, ceremony.signed_csr_sha256 or ceremony.csr_sha256, now, "fetched")
+        if ceremony.verified_sha256 != now:
+            raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
+        csr = cluster.certificates.csr or ""
+        if named.get("ca") == "new":
+            begun = self.connection.initializations.document(name, _NEW_CA)
+            self.use(NamedAuthorities).create(
+                named, begun, lambda made: self.connection.initializations.keep(name, {_NEW_CA: made})
+            )
+        authority = self.use(NamedAuthorities).open(named)
+        signed, anchor = authority.sign(csr), authority.certificate()
+        said = self.use(CertificateChecker).check_signed(csr, signed, anchor, self.clock.now())
+        self.connection.initializations.keep(name, {SIGNED: signed, ANCHOR: anchor})
+        told = replace(
+            ceremony,
+            signed_csr_sha256=now,
+            signed_sha256=self.use(CertificateChecker).fingerprint(signed),
+            anchor_sha256=self.use(CertificateChecker).fingerprint(anchor),
+            signed_by=self.use(NamedAuthorities).words(named),
+        )
+        return self._remember(told, f"CSR signed by {told.signed_by}", statements=said, csr_sha256=now)
+
+    def plan_submit(self, cluster: Cluster) -> Plan:
+        """Submit the signed certificate and the trust anchor.
+
+        Raises:
+            Conflict: a step is missing, or the CSR has changed.
+        """
+        self._check_may_submit(cluster)
+        anchor = {"anchor_sha256": self.connection.initializations.load(cluster.cluster_id).anchor_sha256}
+        steps = replace(submit_step(), inputs=anchor), wait_cluster_step("initialized")
+        warnings = self._expiry_warnings(self._document(cluster.cluster_id, ANCHOR))
+        return self.connection.plan("cluster", f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
+
+    def plan(self, cluster: Cluster, named: Mapping[str, str], identity: Mapping[str, str]) -> Plan:
+        """All remaining steps of the initialization: HSM, CSR, verification, signature, submission.
+
+        `named` is the chosen CA; `identity` names the root certificates, or as `skip` the reason to skip verification.
+
+        Raises:
+            Conflict: the cluster is not UNINITIALIZED.
+        """
+        if cluster.state is not ClusterState.UNINITIALIZED:
+            where = self.standing(cluster)
+            raise Conflict(
+                f"{cluster.cluster_id} is {cluster.state}",
+                "only an UNINITIALIZED cluster can be initialized",
+                where.next,
+            )
+        first = () if cluster.hsms else add_steps(cluster, emptiest_zones(cluster, 1))
+        steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.use(NamedAuthorities).words(named)))
+        warnings = ("the hardware is not verified: the cluster stays marked UNVERIFIED",) if "skip" in identity else ()
+        warnings = (*warnings, *self._expiry_warnings(self.use(NamedAuthorities).known_certificate(named)))
+        if signer := self.connection.initializations.load(cluster.cluster_id).signed_by:
+            warnings = (*warnings, f"the CSR is not signed again: the certificate from {signer} is submitted")
+        steps = (*steps, submit_step(), wait_cluster_step("initialized"))
+        return self.connection.plan("cluster", f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
+
+    def runners(self) -> Mapping[str, Runner]:
+        """The runner of each step of an initialization."""
+        return {
+            ClusterAction.WAIT_CSR: Runner(self._run_fetch),
+            ClusterAction.VERIFY_IDENTITY: Runner(self._run_verify, uses=lambda step, _: verify_uses(step)),
+            ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses),
+            ClusterAction.INITIALIZE: Runner(self._run_submit, self._submitted),
+        }
+
+    def _run_fetch(self, _: Step, found: StepResults) -> Wait[StepResults]:
+        def look() -> Cluster:
+            cluster = self.account.cluster(found["cluster_id"])
+            check_created(cluster)
+            return cluster
+
+        cluster = yield from until(
+            look,
+            lambda cluster: bool(cluster.certificates.csr),
+            lambda cluster: f"{cluster.cluster_id} has no CSR yet",
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LIMIT,
+        )
+        return {"csr_sha256": self.fetch(cluster).csr_sha256}
+
+    def _run_verify(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        cluster = self.account.cluster(found["cluster_id"])
+        ceremony = self.verify(cluster, step.inputs, step.inputs.get("skip", ""))
+        yield from ceremony.statements
+        return {"identity": "UNVERIFIED" if ceremony.unverified else "verified"}
+
+    def _sign_uses(self, step: Step, found: StepResults) -> Uses:
+        return (
+            Uses() if self.connection.initializations.load(found["cluster_id"]).signed_csr_sha256 else sign_uses(step)
+        )
+
+    def _run_sign(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        cluster = self.account.cluster(found["cluster_id"])
+        ceremony = self.connection.initializations.load(cluster.cluster_id)
+        if ceremony.signed_csr_sha256 == self._csr_sha256(cluster):
+            # Use the stored signature: signing again would make another certificate for the same key.
+            yield f"the CSR is already signed by {ceremony.signed_by}"
+        else:
+            yield "signing"
+            ceremony = self.sign(cluster, step.inputs)
+        return {"signed_sha256": ceremony.signed_sha256, "anchor_sha256": ceremony.anchor_sha256}
+
+    def _run_submit(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        cluster = self.account.cluster(found["cluster_id"])
+        self._check_may_submit(cluster)
+        name = cluster.cluster_id
+        check_same_ca(self.connection.initializations.load(name), {**step.inputs, **found}.get("anchor_sha256"))
+        signed, anchor = (self._document(name, file) for file in (SIGNED, ANCHOR))
+        yield "calling InitializeCluster"
+        self._note(name, "InitializeCluster called", {})
+        self.plane.initialize(name, signed, anchor)
+        self._remember(
+            replace(self.connection.initializations.load(name), submitted_at=self.clock.now()),
+            "InitializeCluster accepted",
+        )
+        return {}
+
+    def _submitted(self, _: Step, found: StepResults) -> StepResults | None:
+        """Done if the cluster was initialized with our certificate.
+
+        Raises:
+            Conflict: it was initialized with another certificate.
+        """
+        cluster = self.account.cluster(found["cluster_id"])
+        if cluster.state is ClusterState.UNINITIALIZED:
+            return None
+        shown, ours = (
+            cluster.certificates.cluster,
+            self.connection.initializations.load(cluster.cluster_id).signed_sha256,
+        )
+        # AWS may not show the certificate yet while the initialization is in progress.
+        if shown and self.use(CertificateChecker).fingerprint(shown) != ours:
+            raise Conflict(
+                f"{cluster.cluster_id} is {cluster.state}",
+                "it was initialized with another certificate than the one signed here",
+                "find the InitializeCluster event in CloudTrail: it names the caller",
+            )
+        return {}
+
+    def _check_may_submit(self, cluster: Cluster) -> None:
+        name = cluster.cluster_id
+        check_may_submit(cluster, self.connection.initializations.load(name), self._csr_sha256(cluster))
+        documents = (self._document(name, SIGNED), self._document(name, ANCHOR))
+        self.use(CertificateChecker).check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
+
+    def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
+        return (
+            ()
+            if anchor is None
+            else expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())
+        )
+
+    def _document(self, cluster_id: str, name: str) -> str:
+        text = self.connection.initializations.document(cluster_id, name)
+        if text is None:
+            raise Conflict(
+                f"{name} is missing",
+                "the file was deleted from the state folder",
+                f"hsmctl cluster init sign {cluster_id}",
+            )
+        return text
+
+    def _csr_sha256(self, cluster: Cluster) -> str:
+        csr = cluster.certificates.csr
+        return self.use(CertificateChecker).fingerprint(csr) if csr else ""
+
+    def _remember(self, ceremony: Initialization, what: str, **about: str | tuple[str, ...]) -> Initialization:
+        """Write the journal and the transcript, then store the progress."""
+        self._note(ceremony.cluster_id, what, about)
+        self.connection.initializations.save(ceremony)
+        return ceremony
+
+    def _note(self, cluster_id: str, what: str, about: Mapping[str, str | tuple[str, ...]]) -> None:
+        """Write an event into the journal and, one line for each detail, into the transcript."""
+        kept = {"cluster": cluster_id, "what": what, "break_glass": self.connection.check_may_write(), **about}
+        self.journal.append("ceremony", kept)
+        lines = [what]
+        for name, value in about.items():
+            lines += [f"  {name}: {value}"] if isinstance(value, str) else [f"  {each}" for each in value]
+        for line in lines:
+            self.connection.initializations.note(cluster_id, line)

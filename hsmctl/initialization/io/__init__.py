@@ -1,0 +1,1 @@
+"""CAs, hardware certificates, and the places for new passwords."""

@@ -1,0 +1,226 @@
+"""Opens the CA that signs a cluster's CSR: a key file, a new CA, a key on a token, an offline CA, or the lab's CA.
+
+The choice is a mapping of texts, because the journal stores it: `ca` is the kind, the other names depend on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Self
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.output_files import check_outputs, write_output
+from hsmctl.base.pem import pem_blocks, read_certificates
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
+from hsmctl.base.text_file import read_bytes
+from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
+from hsmctl.connection import Connection
+from hsmctl.initialization.authority import Authority
+from hsmctl.initialization.io.ca_folder import SoftwareAuthority
+from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.token_ca import TokenAuthority
+from hsmctl.token.rules.key_name import KeyName
+
+
+def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Mapping[str, str]], Secret]:
+    """Reads the passphrase of a named CA; one for a key that is yet to be made is typed twice."""
+
+    def read(named: Mapping[str, str]) -> Secret:
+        file, prompt = named.get("passphrase_file"), Prompt(PromptKind.PASSPHRASE, named["key"])
+        if file:
+            return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
+        given = ask(prompt)
+        if named["ca"] == "new" and not Path(named["key"]).exists() and ask(prompt.repeated()) != given:
+            raise UsageError(prompt, "the two differ", "try again")
+        return given
+
+    return read
+
+
+Named = Mapping[str, str]
+
+
+_SOFTWARE = ("file", "new")
+_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
+
+
+class NamedAuthorities:
+    """Opens the CA that a plan names. The name is stored in the journal and holds no secret."""
+
+    @classmethod
+    def of(cls, connection: Connection) -> Self:
+        """The adapter of a connection."""
+        return cls(
+            context_authority=connection.use(lab_authority),
+            passphrase=passphrases(connection.asked),
+            token=connection.use(token_authorities),
+            clock=connection.clock,
+            state_folder=connection.settings.state_folder,
+            protected=connection.context.protect,
+        )
+
+    def __init__(
+        self,
+        *,
+        context_authority: Authority | None,
+        passphrase: Callable[[Named], Secret],
+        token: Callable[[Named, str], Authority],
+        clock: Clock,
+        state_folder: Path,
+        protected: bool,
+    ) -> None:
+        """`token` opens a CA whose key is on a token; it gets the choice and the CA's certificate.
+
+        The certificate is empty if the token holds it.
+        """
+        self._context_authority = context_authority
+        self._token = token
+        self._passphrase = passphrase
+        self._clock = clock
+        self._state_folder = state_folder
+        self._protected = protected
+
+    def create(self, named: Named, begun: str | None, remember: Callable[[str], None]) -> None:
+        """Write the files of a new CA, or complete them if they belong to the certificate `begun`.
+
+        Raises:
+            Denied: as `open`.
+            UsageError: one of the files exists and is not of this CA, or the key would be in the state folder.
+        """
+        from hsmctl.cluster.io.ca_signing import create_ca, matching_key
+
+        self._check_software(named)
+        key, certificate = Path(named["key"]), Path(named["certificate"])
+        if key.resolve().is_relative_to(self._state_folder.resolve()):
+            raise UsageError(
+                f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
+            )
+        if begun and key.is_file() and not certificate.exists():
+            matching_key(begun.encode(), _read(named["key"], _all_blocks).encode(), self._passphrase(named))
+            write_output(certificate, NEW_CA_FILE, begun.encode())
+        elif not (begun and key.is_file() and _read(named["certificate"]) == begun):
+            check_outputs((key, NEW_CA_KEY))
+            made, sealed = create_ca(named["name"], self._passphrase(named), self._clock.now(), rsa_key=False)
+            remember(made.decode())
+            write_output(key, NEW_CA_KEY, sealed)
+            write_output(certificate, NEW_CA_FILE, made)
+
+    def open(self, named: Named) -> Authority:
+        """The CA.
+
+        Raises:
+            Conflict: the CA's files cannot be read.
+            Denied: the context is protected and --accept-software-ca was not given.
+            UsageError: no CA is named.
+        """
+        if named.get("ca") in _SOFTWARE:
+            self._check_software(named)
+        match named.get("ca"):
+            case "context" if self._context_authority is not None:
+                return self._context_authority
+            case "file" | "new":
+                return _FileAuthority(named, self._passphrase, self._clock)
+            case "token":
+                return self._token(named, _read(named["certificate"]) if "certificate" in named else "")
+            case "offline":
+                return _OfflineAuthority(named)
+        raise UsageError("no CA given", "the CSR needs a CA that signs it", _HINT)
+
+    def known_certificate(self, named: Named) -> str | None:
+        """The CA's certificate or chain, PEM, if it can be read without a login; else None."""
+        path = named.get("anchor") if named.get("ca") == "offline" else named.get("certificate")
+        return _read(path) if path and named.get("ca") != "new" else None
+
+    def words(self, named: Named) -> str:
+        """A description of the CA, such as `software CA /media/ca/ca.key`."""
+        words = {
+            "context": "the CA of the context",
+            "file": f"software CA {named.get('key')}",
+            "token": f"CA key {named.get('key')} on token {named.get('token')}",
+            "new": f"new software CA {named.get('key')}",
+            "offline": "offline CA",
+        }
+        return words.get(named.get("ca", ""), "no CA")
+
+    def _check_software(self, named: Named) -> None:
+        if self._protected and not named.get("accepted"):
+            raise Denied(
+                "a software CA",
+                "the context is protected, and a key file can be copied",
+                "--accept-software-ca REASON",
+            )
+
+
+class _FileAuthority:
+    """A CA with an encrypted key file and a certificate file."""
+
+    def __init__(self, named: Named, passphrase: Callable[[Named], Secret], clock: Clock) -> None:
+        self._named = named
+        self._passphrase = passphrase
+        self._clock = clock
+
+    def certificate(self) -> str:
+        """The CA's certificate, or its chain up to the root, PEM."""
+        return _read(self._named["certificate"])
+
+    def sign(self, csr: str) -> str:
+        """The certificate for a CSR, PEM."""
+        from hsmctl.cluster.io.ca_signing import sign_csr
+
+        key = _read(self._named["key"], _all_blocks).encode()
+        return sign_csr(csr, self.certificate().encode(), key, self._passphrase(self._named), self._clock.now())
+
+
+class _OfflineAuthority:
+    """The certificate that an offline CA has already signed."""
+
+    def __init__(self, named: Named) -> None:
+        self._named = named
+
+    def certificate(self) -> str:
+        """The trust anchor, PEM."""
+        return _read(self._named["anchor"])
+
+    def sign(self, csr: str) -> str:  # noqa: ARG002 - already signed; the caller compares it with the CSR
+        """The signed certificate, PEM."""
+        return _read(self._named["signed"])
+
+
+def _all_blocks(path: Path) -> str:
+    return "".join(block.pem.decode() for block in pem_blocks(read_bytes(path), str(path)))
+
+
+def _read(path: str, read: Callable[[Path], str] = read_certificates) -> str:
+    """A PEM file as editors and Windows save it, or a DER certificate as PEM.
+
+    Raises:
+        Conflict: the file cannot be read.
+        UsageError: it is damaged.
+    """
+    try:
+        return read(Path(path))
+    except OSError as error:
+        raise Conflict(path, str(error.strerror), "check the path") from error
+
+
+def lab_authority(connection: Connection) -> Authority | None:
+    """The lab's own customer CA; for an AWS cluster the operator names one when it is initialized."""
+    certificate = connection.context.customer_ca
+    return SoftwareAuthority.in_lab(certificate.parent) if connection.in_lab and certificate else None
+
+
+def token_authorities(connection: Connection) -> Callable[[Mapping[str, str], str], Authority]:
+    """Opens a CA whose key is on a token; `anchor` is its certificate, or "" where the token holds it."""
+
+    def opened(named: Mapping[str, str], anchor: str) -> Authority:
+        return TokenAuthority(
+            certificates=connection.use(KeyCertificates),
+            journal=connection.journal,
+            replica=connection.token(named["token"]),
+            key=KeyName.parse(named["key"]),
+            anchor=anchor,
+        )
+
+    return opened

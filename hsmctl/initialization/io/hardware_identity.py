@@ -1,0 +1,74 @@
+"""Verifies that a cluster's first HSM is genuine hardware (user guide, verify-hsm-identity).
+
+`certificate_chain`, which imports `cryptography`, is imported only when something is verified.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from io import BytesIO
+from pathlib import Path
+from zipfile import BadZipFile, ZipFile, is_zipfile
+
+from hsmctl.aws.cluster import Certificates
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import UsageError
+from hsmctl.base.text_file import LARGEST, read_bytes
+from hsmctl.connection import Service
+
+
+class HardwareVerifier:
+    """Verifies that a cluster's first HSM is genuine hardware."""
+
+    def __init__(self, *, aws_root: Path, manufacturer_root: Path, clock: Clock) -> None:
+        """Each file holds one or several root certificates; the files are read later."""
+        self._aws_root = aws_root
+        self._manufacturer_root = manufacturer_root
+        self._clock = clock
+
+    def verify(self, certificates: Certificates) -> tuple[str, ...]:
+        """Verify both certificate chains and that the CSR's key is the HSM's; returns one sentence for each check.
+
+        Raises:
+            Denied: a check failed; the error names the certificate.
+            UsageError: a root certificate cannot be read.
+        """
+        from hsmctl.cluster.io.certificate_chain import issuing_root, parse_certificate, verify_chain, verify_csr
+
+        moment = self._clock.now()
+        hsm = parse_certificate("HSM certificate", certificates.hsm)
+        aws = parse_certificate("AWS hardware certificate", certificates.aws_hardware)
+        manufacturer = parse_certificate("manufacturer hardware certificate", certificates.manufacturer_hardware)
+        aws_root = issuing_root("AWS root", _read(self._aws_root), aws)
+        manufacturer_root = issuing_root("manufacturer root", _read(self._manufacturer_root), manufacturer)
+        return (
+            *verify_chain((aws_root, aws, hsm), moment),
+            *verify_chain((manufacturer_root, manufacturer, hsm), moment),
+            verify_csr(certificates.csr, hsm),
+        )
+
+
+def _read(path: Path) -> list[bytes]:
+    """Read a file with root certificates; of a zip archive, as the manufacturer publishes it, all files."""
+    try:
+        if not is_zipfile(BytesIO(data := read_bytes(path))):
+            return [data]
+        with ZipFile(BytesIO(data)) as archive:
+            if sum(member.file_size for member in archive.infolist()) > LARGEST:
+                raise UsageError(str(path), "it holds more than 1 MiB", "check that it is the right file")
+            return [archive.read(member) for member in archive.infolist() if not member.is_dir()]
+    except (OSError, BadZipFile) as error:
+        why = f"cannot be read: {getattr(error, 'strerror', None) or error}"
+        raise UsageError(f"root certificate {path}", why, "set hardware_roots in the context") from error
+
+
+class HardwareRoots(Service):
+    """The root certificates of AWS and of the HSM's manufacturer."""
+
+    def verifier(self, roots: Mapping[str, str]) -> HardwareVerifier | None:
+        """Verifies against the roots that are named, or against the context's; None without them."""
+        named = [Path(roots[name]) for name in ("aws_root", "manufacturer_root") if name in roots]
+        chosen = named if len(named) == 2 else self.context.hardware_roots
+        if len(chosen) != 2:
+            return None
+        return HardwareVerifier(aws_root=chosen[0], manufacturer_root=chosen[1], clock=self.clock)

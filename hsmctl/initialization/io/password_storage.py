@@ -1,0 +1,132 @@
+"""Stores new passwords in a private file or in an encrypted keyring."""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+from hsmctl.base.errors import Conflict, Denied, UsageError, explained
+from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
+from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
+from hsmctl.change.rules.uses import absolute
+from hsmctl.initialization.authority import PasswordStorage
+
+
+def password_storage(word: str) -> PasswordStorage:
+    """Open the storage that `file:/media/a/admin` or `keyring:SERVICE/USER` names.
+
+    Raises:
+        UsageError: the text has neither form.
+    """
+    kind, _, where = word.partition(":")
+    if kind == "file" and where:
+        path = Path(absolute(where))
+        return PasswordFile(Path(os.path.realpath(path.parent), path.name))
+    service, _, user = where.partition("/")
+    if kind == "keyring" and service and user:
+        return PasswordKeyring(service, user)
+    raise UsageError(
+        f"cannot save a password in {word}",
+        "it is neither a file nor a keyring",
+        "file:/media/a/admin or keyring:SERVICE/USER",
+    )
+
+
+class PasswordFile:
+    """A new file with mode 0600; an existing file is never overwritten."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    @property
+    def says(self) -> str:
+        """The place, for messages."""
+        return f"file {self._path}"
+
+    @property
+    def word(self) -> str:
+        """The text that names this file in any folder."""
+        return f"file:{self._path}"
+
+    def check_free(self) -> None:
+        """Refuse a file that exists. Its folder may be missing until the password is saved."""
+        if not self._is_empty():
+            with suppress(Denied):
+                check_outputs((self._path, NEW_SECRET))
+
+    def put(self, secret: Secret) -> None:
+        """Store the secret durably.
+
+        Raises:
+            Conflict: the file exists.
+            Denied: the file cannot be created.
+        """
+        if self._is_empty():
+            with explained(self._path, "written"):
+                self._path.unlink()
+        write_output(self._path, NEW_SECRET, secret.reveal().encode() + b"\n")
+
+    def read(self) -> Secret | None:
+        """The stored secret; None if there is no file, or an empty one."""
+        with explained(self._path, "read"):
+            if not self._path.exists() or self._is_empty():
+                return None
+        return read_secret(Source(SourceKind.FILE, (str(self._path),)), _nobody)
+
+    def _is_empty(self) -> bool:
+        with suppress(OSError):
+            found = self._path.lstat()
+            return stat.S_ISREG(found.st_mode) and not found.st_size
+        return False
+
+
+class PasswordKeyring:
+    """An entry in the desktop's keyring, which must be encrypted."""
+
+    def __init__(self, service: str, user: str) -> None:
+        self._service = service
+        self._user = user
+
+    @property
+    def says(self) -> str:
+        """The place, for messages."""
+        return f"keyring {self._service}/{self._user}"
+
+    @property
+    def word(self) -> str:
+        """The text that names this entry."""
+        return f"keyring:{self._service}/{self._user}"
+
+    def check_free(self) -> None:
+        """Refuse an entry that exists."""
+        if self.read() is not None:
+            raise Conflict(self.says, "it exists and is not overwritten", "choose another entry")
+
+    def put(self, secret: Secret) -> None:
+        """Store the secret.
+
+        Raises:
+            Conflict: the entry exists.
+            Denied: the keyring is not encrypted, or refuses.
+        """
+        import keyring
+        from keyring.errors import KeyringError
+
+        self.check_free()
+        try:
+            keyring.set_password(self._service, self._user, secret.reveal())
+        except KeyringError as error:
+            raise Denied(self.says, str(error), "unlock the keyring") from error
+
+    def read(self) -> Secret | None:
+        """The stored secret, or None."""
+        try:
+            return read_secret(Source(SourceKind.KEYRING, (self._service, self._user)), _nobody)
+        except UsageError:
+            return None
+
+
+def _nobody() -> Secret:
+    raise UsageError("cannot read the saved password", "it cannot be asked for at a prompt")

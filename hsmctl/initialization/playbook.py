@@ -1,0 +1,21 @@
+"""How to run the plans of the noun `cluster`, whose steps can initialize and activate it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.change.operations import Playbook
+from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.connection import Service
+from hsmctl.initialization.activation import Activations
+from hsmctl.initialization.initialization import Initializations
+
+
+class AllClusterSteps(Service):
+    """The steps of this area, and those for clusters and HSMs."""
+
+    def playbook(self) -> Playbook:
+        """How to run them."""
+        usual = self.use(ClusterSteps).playbook()
+        own = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
+        return replace(usual, runners={**usual.runners, **own})

@@ -1,0 +1,326 @@
+"""Deletes, disables, enables and changes keys: the plans and their steps.
+
+Before each step the object is found again by class, id, label and fingerprint; if it is not the same, it is not
+changed. PKCS#11 cannot change attributes of a cluster's keys, so cloudhsm-cli does that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple, TypeVar
+
+from hsmctl.aws.cluster import Backup
+from hsmctl.base.errors import Conflict
+from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
+from hsmctl.base.polling import Wait
+from hsmctl.change.operations import Reader, Runner
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.storage import Hold
+from hsmctl.cluster.rules.safety_checks import no_hold
+from hsmctl.connection import Service
+from hsmctl.key.cluster_attributes import STEP_SECONDS, KeyAttributes
+from hsmctl.key.lint import KeyLinter
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import (
+    QUARANTINE,
+    ChangedToken,
+    KeyAction,
+    attributes_of_inputs,
+    change_step,
+    delete_step,
+    disabled_record,
+    identity_after,
+    is_only_unwrapper,
+    key_inputs,
+    key_of_inputs,
+    rename_record,
+)
+from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
+from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.restorable import backup_warnings
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris, uri_of
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import permanent_identity
+
+ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
+"""Chooses keys from a token's objects."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeScope:
+    """The replicas to change, and details for the plan."""
+
+    replicas: tuple[Replica, ...]
+    cluster_id: str | None
+    account: str
+    region: str
+    backups: tuple[Backup, ...] = ()
+    retention_days: int | None = None
+
+
+class _Chosen(NamedTuple):
+    """The token's objects when a change was planned."""
+
+    replica: Replica
+    """The replica that answered."""
+    at: ChangedToken
+    keys: tuple[Key, ...]
+    """All objects on it."""
+    chosen: tuple[Key, ...]
+    """The chosen objects."""
+
+
+class KeyChange(Service):
+    """Plans changes to keys."""
+
+    def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, now: str, seconds: float) -> Plan:
+        """Delete objects; `now` is the reason for deleting keys that were not disabled for a week.
+
+        Raises:
+            Conflict: No key was chosen, or one is the only key that can unwrap.
+        """
+        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        gone = set(chosen)
+        left = [each for each in keys if each not in gone and "unwrap" in each.attributes][:1]
+        for key in chosen:
+            if is_only_unwrapper(key, [key, *left]):
+                raise Conflict(
+                    f"{key.identity} cannot be deleted",
+                    "it is the only key here that can unwrap, so every key that it wrapped would be lost",
+                    "first wrap those keys again with another key",
+                )
+        uri = exact_uris(keys)
+        steps = tuple(delete_step(key, at, uri(key)) for key in chosen)
+        held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
+        must = (*held, *(self._disabled_long_enough(key, uri(key), at, now) for key in chosen))
+        warnings = (*self._way_back(scope, keys, chosen), *import_warnings(self.journal.records(), chosen))
+        return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
+
+    def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
+        """Remove all uses from keys, so that remaining users notice; the journal keeps the uses.
+
+        Raises:
+            Conflict: No key was chosen, or none has any uses.
+        """
+        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        usable = [key for key in chosen if key.attributes & {*USES}]
+        if not usable:
+            raise Conflict(f"cannot disable {_count_or_name(chosen)}", "no permitted uses are left", "hsmctl key show")
+        uri = exact_uris(keys)
+        steps = tuple(
+            change_step(
+                key,
+                at,
+                dict.fromkeys((use for use in USES if use in key.attributes), False),
+                f"disable {key.identity.object_class} {uri(key)}",
+                "disable",
+            )
+            for key in usable
+        )
+        return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps)
+
+    def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
+        """Restore the uses of disabled keys.
+
+        Raises:
+            Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
+        """
+        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        steps, uri = [], exact_uris(keys)
+        for key in chosen:
+            known = disabled_record(self.journal.records(), key, at.place)
+            if known is None:
+                why = "this machine's journal has no record that it was disabled"
+                raise Conflict(
+                    f"cannot enable {key.identity}",
+                    why,
+                    "set its uses one by one, such as hsmctl key set KEY sign=true",
+                )
+            says = f"enable {key.identity.object_class} {uri(key)}: {', '.join(known.uses)}"
+            steps.append(change_step(key, at, dict.fromkeys(known.uses, True), says, "enable"))
+        return self._attribute_plan(f"enable {_count_or_name(chosen)}", scope, replica, tuple(steps))
+
+    def plan_set(
+        self, scope: ChangeScope, choose: ChooseKeys, wanted: Mapping[str, bool | bytes], *, seconds: float
+    ) -> Plan:
+        """Change attributes or the label of an object.
+
+        Raises:
+            Conflict: No object matches, or several do.
+        """
+        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        told = ", ".join(
+            f"{name} {text(value) if isinstance(value, bytes) else str(value).lower()}"
+            for name, value in wanted.items()
+        )
+        uri = exact_uris(keys)
+        steps = tuple(change_step(key, at, wanted, f"set {told} of {uri(key)}") for key in chosen)
+        return self._attribute_plan(f"change {_count_or_name(chosen)}", scope, replica, steps)
+
+    @property
+    def readers(self) -> Mapping[str, Reader]:
+        """How to check again, before a deletion starts, whether the cluster is on hold."""
+        return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(before.inputs["cluster_id"])}
+
+    def _chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> _Chosen:
+        """The chosen objects on the first replica that answers."""
+
+        def look(replica: Replica, token: Token) -> _Chosen:
+            keys = token.inventory().keys
+            place, inputs = permanent_identity(replica, token), self.use(PlannedTokens).inputs(replica, token)
+            at = ChangedToken(name=replica.name, place=place, inputs=inputs)
+            return _Chosen(replica, at, keys, tuple(choose(keys)))
+
+        found = self.connection.token_opener.look(scope.replicas, seconds, look)
+        if not found.chosen:
+            raise Conflict("no matching key", f"no key on {found.replica.name} matches", "hsmctl key list")
+        check_no_backing_key(found.chosen)
+        return found
+
+    def _way_back(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
+        if scope.cluster_id is None:
+            return ("hsmctl knows of no backup of this token",)
+        known = self.use(KeyLinter).origins(scope.replicas[0], [each.name for each in scope.replicas])
+        shared = {identity for identity, _ in fingerprints_for_uris(keys)}
+        origins = {} if isinstance(known, Doubt) else {name: known[name] for name in known.keys() - shared}
+        return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
+
+    def _not_on_hold(self, cluster_id: str) -> Precondition:
+        """Whether the cluster is on hold, which forbids deletions."""
+        hold: Outcome[Hold | None]
+        try:
+            hold = Ok(self.connection.holds.of(cluster_id))
+        except Conflict as error:
+            hold = Failed(error)
+        return replace(no_hold(cluster_id, hold), inputs={"cluster_id": cluster_id})
+
+    def _disabled_long_enough(self, key: Key, uri: str, at: ChangedToken, now: str) -> Precondition:
+        """Whether the key has been disabled for a week."""
+        what = f"{uri} disabled for {QUARANTINE.days} days"
+        if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
+            return Precondition(what=f"{uri} has no secret value", holds=True)
+        known = disabled_record(self.journal.records(), key, at.place)
+        if known and not key.attributes & {*USES} and self.clock.now() - known.at >= QUARANTINE:
+            return Precondition(what=what, holds=True, why=f"since {known.at:%Y-%m-%d %H:%M} UTC")
+        why = (
+            f"since {known.at:%Y-%m-%d %H:%M} UTC only" if known else "this machine has no record that it was disabled"
+        )
+        fix = "hsmctl key disable KEY, or --now REASON"
+        return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix, waiver="--now", waived=now)
+
+    def _attribute_plan(self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...]) -> Plan:
+        """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
+        if replica.cluster_id:
+            steps, must = self.use(KeyAttributes).add_references(replica, steps)
+            return self.make_plan(title, scope, replica, steps, must)
+        what = f"{replica.name} can change attributes over PKCS#11"
+        offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
+        return self.make_plan(title, scope, replica, steps, (offered,))
+
+    def make_plan(
+        self,
+        title: str,
+        scope: ChangeScope,
+        replica: Replica,
+        steps: tuple[Step, ...],
+        preconditions: tuple[Precondition, ...] = (),
+        warnings: tuple[str, ...] = (),
+    ) -> Plan:
+        """A plan for keys, of the cluster or of the token that answered."""
+        return Plan(
+            title=title,
+            region=scope.region,
+            account=scope.account,
+            made_at=self.clock.now(),
+            cluster_id=scope.cluster_id,
+            steps=steps,
+            preconditions=preconditions,
+            noun="key",
+            subject="" if scope.cluster_id else replica.name,
+            warnings=tuple(warning for warning in warnings if warning),
+        )
+
+
+def _count_or_name(keys: Sequence[Key]) -> str:
+    return str(keys[0].identity) if len(keys) == 1 else f"{len(keys)} keys"
+
+
+T = TypeVar("T")
+
+
+class KeyChangeRunners(Service):
+    """Deletes and changes keys."""
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How to run the steps of these plans."""
+        return {
+            KeyAction.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted, uses=token_uses),
+            KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=token_uses),
+        }
+
+    def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        key = key_of_inputs(step.inputs)
+        yield f"deleting {uri_of(key.identity)}"
+        self._with_token(step, found, lambda token: token.objects.destroy(key))
+        self.journal.append("key-deleted", {**key_inputs(key), "on": step.inputs["on"]})
+        return {}
+
+    def _look_deleted(self, step: Step, found: StepResults) -> StepResults | None:
+        return None if self._find_same(step, found, key_of_inputs(step.inputs)) else {}
+
+    def _change(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
+        yield f"setting {', '.join(wanted)}"
+        if "reference" in step.inputs:
+            replica = self.use(PlannedTokens).replica(step.inputs, found.get("cluster_id"))
+            self._record_change(step)
+            self.use(KeyAttributes).set(replica, step.inputs["reference"], key.identity, wanted)
+        else:
+            with self.use(PlannedTokens).opened(
+                step.inputs, found.get("cluster_id"), (self.connection.time_limit or STEP_SECONDS)
+            ) as (_, token):
+                self._record_change(step)
+                token.objects.change(key, wanted)
+        return {}
+
+    def _record_change(self, step: Step) -> None:
+        key, wanted, why = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs), step.inputs["why"]
+        # Plans of earlier versions do not store the token's permanent identity.
+        there = {"place": step.inputs["place"]} if "place" in step.inputs else {}
+        if why:
+            at = self.clock.now().isoformat()
+            self.journal.append(f"key-{why}d", {**key_inputs(key), **there, "at": at, "uses": step.inputs["uses"]})
+        if identity_after(key.identity, wanted) != key.identity:
+            self.journal.append("key-renamed", {**rename_record(key, wanted), **there})
+
+    def _look_changed(self, step: Step, found: StepResults) -> StepResults | None:
+        wanted, key = attributes_of_inputs(step.inputs), key_of_inputs(step.inputs)
+        identity = identity_after(key.identity, wanted)
+        same = self._find_same(step, found, Key(identity=identity, key_type="", material=key.material))
+        flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
+        done = same and all((name in same.attributes) is value for name, value in flags.items())
+        return {} if done else None
+
+    def _find_same(self, step: Step, found: StepResults, key: Key) -> Key | None:
+        """The object as the token lists it, or None."""
+        identity = key.identity
+        template = {"label": identity.label, "id": identity.key_id}
+
+        def look(token: Token) -> Key | None:
+            listed = token.objects.find(template)
+            return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
+
+        return self._with_token(step, found, look)
+
+    def _with_token(self, step: Step, found: StepResults, work: Callable[[Token], T]) -> T:
+        with self.use(PlannedTokens).opened(
+            step.inputs, found.get("cluster_id"), (self.connection.time_limit or STEP_SECONDS)
+        ) as (_, token):
+            return work(token)

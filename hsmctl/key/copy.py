@@ -1,0 +1,342 @@
+"""Copies keys to an unrelated token. Keys are always wrapped on the way, and both tokens prove that they hold them.
+
+The target generates an RSA key pair. The source wraps a new AES key with the pair's public key, and the key itself with
+the AES key; the target unwraps both. The tokens are used one after the other, never both at once, because they may
+share a PKCS#11 module. Every transport key is written to the journal before it exists and deleted afterwards
+(`key.transport_keys`).
+
+Three things are never done: copying a key from an HSM to software or to a lab; copying to a token whose serial number
+the context does not set, or to a cluster that it does not name; copying a key that only a trusted key may wrap.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+
+from hsmctl.base.errors import Conflict, DeviceError, Partial
+from hsmctl.base.evidence import Ok
+from hsmctl.base.polling import Wait
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.connection import Service
+from hsmctl.key.keys import Keys
+from hsmctl.key.new_keys import narrowed, rejected
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import KeyAction, key_of_inputs
+from hsmctl.key.rules.copy_rules import (
+    SECRET,
+    CopyEnd,
+    TokenContent,
+    arrival_step,
+    check_copyable,
+    check_direction,
+    check_keys,
+    copy_step,
+    copy_template,
+    identities_of_inputs,
+    only_related,
+    proof_in,
+    public_keys_of,
+    same_fingerprint,
+    with_serials,
+)
+from hsmctl.key.rules.rights import as_words, restrictions_of
+from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ProofKind
+from hsmctl.token.rules.key_data import Value
+from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
+from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
+from hsmctl.token.rules.replica import Reading, Replica
+from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
+
+_SECONDS = 120.0
+_PROVED = "both keys gave the same answer to one challenge"
+
+
+@dataclass(frozen=True, slots=True)
+class _WrappedKey:
+    """A wrapped key on its way from source to target."""
+
+    sealed: bytes
+    """The temporary AES key, under RSA-OAEP."""
+    data: bytes
+    listed: Key
+    """The key as the source lists it."""
+    hash_name: str
+    """The OAEP hash that both tokens support."""
+
+
+class KeyCopy(Service):
+    """Plans and runs copies."""
+
+    def plan(
+        self, source: CopyEnd, target: CopyEnd, choose: Callable[[Sequence[Key]], Sequence[Key]], account: str
+    ) -> Plan:
+        """Plan to copy keys and the public keys that belong to them.
+
+        Raises:
+            Conflict: No key was chosen.
+        """
+        (here, one), (there, other) = self._seen(source, "from"), self._seen(target, "to")
+        chosen = tuple(choose(here.keys))
+        if not chosen:
+            raise Conflict("no key to copy", f"no key on {source.replica.name} matches", "hsmctl key list")
+        whole = (*chosen, *public_keys_of(chosen, here.keys))
+        return Plan(
+            title=f"copy {len(whole)} object{'s' if len(whole) > 1 else ''} to {target.replica.name}",
+            region="",
+            account=account,
+            made_at=self.clock.now(),
+            cluster_id=target.cluster_id,
+            subject="" if target.cluster_id else target.replica.name,
+            noun="key",
+            steps=(*(copy_step(key, source, target, one | other) for key in whole), *arrival_step(whole, target)),
+            preconditions=(
+                *check_direction(source, target, here, there),
+                *check_copyable(whole, here.keys),
+                *check_keys(whole, there.keys),
+            ),
+        )
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How to run the copy steps."""
+        return {KeyAction.COPY_KEY: Runner(run=self._run, look=self._look, uses=token_uses, upgrade=with_serials)}
+
+    def _seen(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
+        """The content of a token, and the inputs that identify it."""
+
+        def look(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
+            content = TokenContent(facts=token.objects.describe(), keys=token.inventory().keys)
+            return content, self.use(PlannedTokens).inputs(replica, token, name)
+
+        return self.connection.token_opener.look([end.replica], _SECONDS, look)
+
+    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        key = key_of_inputs(step.inputs)
+        if key.identity.object_class not in SECRET:
+            yield f"creating {uri_of(key.identity)} on {step.inputs['to']}"
+            self._create_public(step, key)
+            return {}
+        listed = yield from self._copy_secret(step, key)
+        yield "checking that both tokens hold the same key"
+        if proved := self._prove_equal(step, listed):
+            return {"proved": proved}
+        with self._opened(step, "to") as (_target, token):
+            what = f"cannot copy {listed.identity}"
+            raise rejected(token, _find_one(token, listed), what, "the copy has another key value", "hsmctl key show")
+
+    def _look(self, step: Step, _: StepResults) -> StepResults | None:
+        """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first.
+
+        Somebody else may have created the object on the target meanwhile. It is changed only if nothing shows that,
+        and deleted only if it is known to be the same key.
+        """
+        key = key_of_inputs(step.inputs)
+        for end in ("from", "to"):
+            with self._opened(step, end) as (replica, token):
+                self.use(KeyTransport).delete_leftovers(replica, token)
+        with self._opened(step, "to") as (target, token):
+            if not token.objects.find(_search_attributes(key)):
+                return None
+            arrived = _find_one(token, key)
+        with self._opened(step, "from") as (source, token):
+            listed = _find_unchanged(token, key, source)
+        same, secret = same_fingerprint(listed, arrived), key.identity.object_class in SECRET
+        proved = self._prove_equal(step, listed) if secret else None
+        if same is False or proved == "":
+            why = f"{target.name} has an object with the same class, id and label, but another value"
+            raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
+        with self._opened(step, "to") as (target, token):
+            _check_copy(token, listed, arrived, delete=bool(same) or proved == _PROVED)
+        return {"proved": proved} if proved else {}
+
+    def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
+        """Copy one private or secret key, and return it as the source lists it."""
+        with self.use(KeyTransport).reserved() as name:
+            with self._opened(step, "to") as (target, token):
+                self.use(KeyTransport).delete_leftovers(target, token)
+                self.use(KeyTransport).begin(target, token, name)
+            try:
+                yield f"{target.name} generates a temporary key pair"
+                with self._opened(step, "to") as (target, token):
+                    numbers, there = self.use(KeyTransport).create_key_pair(token, name), token.objects.describe()
+                yield f"{step.inputs['from']} wraps {uri_of(key.identity)}"
+                with self._opened(step, "from") as (source, token):
+                    _check_earlier_plan(step, token.objects.describe(), there)
+                    parcel = self._wrap(source, token, key, numbers, there)
+                yield f"{target.name} unwraps it"
+                with self._opened(step, "to") as (target, token):
+                    self._unwrap(target, token, name, parcel)
+            finally:
+                with self._opened(step, "to") as (target, token):
+                    self.use(KeyTransport).end(target, token, name)
+        return parcel.listed
+
+    def _wrap(
+        self, source: Replica, token: Token, key: Key, numbers: dict[str, bytes], there: TokenFacts
+    ) -> _WrappedKey:
+        """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
+        self.use(KeyTransport).delete_leftovers(source, token)
+        here = token.objects.describe()
+        listed = _find_unchanged(token, key, source)
+        with self.use(KeyTransport).temporary(source, token) as name:
+            between = self.use(KeyTransport).create_aes_key(token, name)
+            public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
+            sealing = token.objects.create({**public, **numbers, "encrypt": False, "verify": False})
+            hash_name = oaep_hash(here, there)
+            sealed = token.uses.wrap(sealing, between, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
+            return _WrappedKey(sealed, token.uses.wrap(between, listed, aes_key_wrap(here)).data, listed, hash_name)
+
+    def _unwrap(self, target: Replica, token: Token, name: TransportName, parcel: _WrappedKey) -> None:
+        """Unwrap the key with its original attributes; a copy that differs is deleted."""
+        facts, listed = token.objects.describe(), parcel.listed
+        _check_free(token, listed, target)
+        between = self.use(KeyTransport).unwrap_aes_key(token, parcel.sealed, parcel.hash_name, name)
+        try:
+            copy = token.uses.unwrap(between, parcel.data, aes_key_wrap(facts), _template(token, listed))
+        except DeviceError as error:
+            if not (kept := restrictions_of(listed)):
+                raise
+            why = f"{error.why}; the copy must have {as_words(kept)}, which not every token supports"
+            raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
+        _check_copy(token, listed, copy)
+
+    def _create_public(self, step: Step, key: Key) -> None:
+        with self._opened(step, "from") as (source, token):
+            listed = _find_unchanged(token, key, source)
+            values = token.objects.values(listed)
+        with self._opened(step, "to") as (target, token):
+            _check_free(token, listed, target)
+            _check_copy(token, listed, token.objects.create({**_template(token, listed), **values}))
+
+    def _prove_equal(self, step: Step, listed: Key) -> str:
+        """Give both keys one challenge. The result is a text, also if a key cannot answer; empty if they differ."""
+        from hsmctl.token.io.ecdsa import SignatureVerifier
+
+        nonce, readings = secrets.token_bytes(NONCE_BYTES), []
+        for end in ("from", "to"):
+            with self._opened(step, end) as (replica, token):
+                readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {listed.identity}), listed))))
+        verifier = SignatureVerifier()
+        here, there = (
+            proof_in(reading, listed) for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
+        )
+        if ProofKind.DIGEST not in (here.kind, there.kind) or here.how != there.how:
+            return f"not proved: {here.reason or there.reason or 'the tokens use different mechanisms'}"
+        return _PROVED if here.value == there.value else ""
+
+    def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
+        return self.use(PlannedTokens).opened(step.inputs, step.inputs[f"{end}_cluster"], _SECONDS, end)
+
+
+def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None:
+    """Plans of earlier versions cannot identify a token without a serial number, so check the direction again."""
+    if not step.inputs.keys() >= {"from_token", "to_token"} and is_software(there) and not is_software(here):
+        why = f"{step.inputs['to']} is a software token"
+        raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
+
+
+def _template(token: Token, listed: Key) -> dict[str, Value]:
+    return copy_template(listed, to_cloudhsm=token.objects.describe().is_cloudhsm)
+
+
+def _check_copy(token: Token, listed: Key, copy: Key, *, delete: bool = True) -> None:
+    """Check that a copy has the length of its original, and no more rights; otherwise delete it."""
+    if listed.bits and copy.bits and listed.bits != copy.bits:
+        why = f"the copy has {copy.bits} bits instead of {listed.bits}, because this token pads unwrapped keys"
+        hint = "copy only keys whose length is a multiple of 8 bytes"
+        raise rejected(token, copy, f"cannot copy {listed.identity}", why, hint, delete=delete)
+    narrowed(token, copy, _template(token, listed), delete=delete)
+
+
+def _find_unchanged(token: Token, key: Key, where: Replica) -> Key:
+    """The object as its token lists it, checked to be the one that was shown.
+
+    Raises:
+        Conflict: The object is gone, or another has its name.
+    """
+    present = _find_one(token, key)
+    if key.material is not None and present.material != key.material:
+        raise Conflict(f"{key.identity} on {where.name}", "it is not the key that was shown", "start the command again")
+    return present
+
+
+def _find_one(token: Token, key: Key) -> Key:
+    identity = key.identity
+    found = token.objects.find(_search_attributes(key))
+    if len(found) != 1:
+        raise Conflict(f"cannot find {identity}", f"{len(found)} objects match", "hsmctl key list")
+    return found[0]
+
+
+def _check_free(token: Token, key: Key, target: Replica) -> None:
+    identity = key.identity
+    if token.objects.find(_search_attributes(key)):
+        raise Conflict(
+            f"cannot copy {identity}",
+            f"{target.name} has an object with the same class, id and label",
+            "hsmctl key show",
+        )
+
+
+def _search_attributes(key: Key) -> dict[str, Value]:
+    """The attributes by which a token finds this object, or another with the same name."""
+    identity = key.identity
+    return {"label": identity.label, "id": identity.key_id, "class": CLASS_NUMBERS[identity.object_class]}
+
+
+_SECONDS_REPLICATION_CHECK = 30.0
+"""Maximum time until every HSM lists the keys."""
+
+
+class ReplicationCheck(Service):
+    """Checks that every HSM of a cluster lists keys."""
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How to run the steps of `copy_rules.arrival_step`."""
+        return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses)}
+
+    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Find the HSMs that list the keys.
+
+        Raises:
+            Conflict: The HSM that the keys were copied to does not list them.
+            Partial: Another HSM does not list them in time, or cannot be read; running the step again repeats the
+            check.
+        """
+        cluster_id, service = step.inputs["to_cluster"], self.use(Keys)
+        first = self.connection.replica(step.inputs["to"], cluster_id)
+        others = [each for each in self._replicas_of(cluster_id) if each.cluster_id == cluster_id and each != first]
+        yield f"checking {', '.join(each.name for each in (first, *others))}"
+        keys = _find_keys(
+            identities_of_inputs(step.inputs),
+            service.list([first], seconds=_SECONDS_REPLICATION_CHECK).inventory.keys,
+            first,
+        )
+        seen = service.seen(keys, (first, *others), seconds=_SECONDS_REPLICATION_CHECK)
+        if seen.missing_on:
+            what = f"not every HSM of {cluster_id} lists the copied keys"
+            why = f"seen on {', '.join(seen.seen_on) or 'none'}, not in time on {', '.join(seen.missing_on)}"
+            raise Partial(what, why, f"hsmctl sync check {cluster_id}")
+        # Being listed is a report by the HSM, not a proof.
+        return {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}
+
+    def _replicas_of(self, cluster_id: str) -> Sequence[Replica]:
+        return self.connection.replicas(self.account.cluster(cluster_id))
+
+
+def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], where: Replica) -> tuple[Key, ...]:
+    """The wanted keys, as the HSM that they were copied to lists them."""
+    found = tuple(key for key in keys if key.identity in wanted)
+    gone = {*wanted} - {key.identity for key in found}
+    if gone:
+        raise Conflict(f"{gone.pop()} is gone", f"{where.name} does not list it", "hsmctl key list")
+    return found

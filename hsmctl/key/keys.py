@@ -1,0 +1,146 @@
+"""List and create keys on a cluster or token, and check that every replica has them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
+from hsmctl.base.evidence import Ok
+from hsmctl.connection import Service
+from hsmctl.key.import_errors import generate_or_explain
+from hsmctl.key.new_keys import narrowed_to_spec
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
+from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
+from hsmctl.token.rules.replica import Inventory, Replica
+from hsmctl.token.token_opener import TokenOpener, time_share
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Listing:
+    """The keys on one replica."""
+
+    replica: Replica
+    inventory: Inventory
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CreatedKeys:
+    """New objects, and the replicas that listed them afterwards."""
+
+    keys: tuple[Key, ...]
+    made_on: str
+    seen_on: tuple[str, ...]
+    missing_on: tuple[str, ...]
+    """Replicas that did not list them in time, or could not be read."""
+    fingerprints: Mapping[tuple[Identity, Material | None], str] = field(default_factory=dict)
+    """The `x-fingerprint` of URIs (`fingerprints_for_uris`)."""
+
+    def fingerprint(self, key: Key) -> str:
+        """What the URI of this key needs."""
+        return self.fingerprints.get((key.identity, key.material), "")
+
+
+class Keys(Service):
+    """Key operations on the replicas of one cluster or token."""
+
+    def list(self, replicas: Sequence[Replica], *, seconds: float) -> Listing:
+        """List the keys of the first replica that answers; PKCS#11 shows a cluster as one token.
+
+        Each replica gets half of the remaining time, so that one that hangs does not use all of it.
+
+        Raises:
+            Denied: A replica refused the login; the PIN is not tried on another.
+            HsmctlError: No replica answered; this is the last one's error.
+        """
+        error: Exception = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+        door = TokenOpener(clock=self.clock, tokens=self.connection.tokens, login=self.connection.login)
+        deadline = door.deadline(replicas, seconds)
+        for place, replica in enumerate(replicas):
+            share = time_share(deadline, self.clock, len(replicas) - place - 1)
+            try:
+                return door.look([replica], share, lambda at, token: Listing(replica=at, inventory=token.inventory()))
+            except (Conflict, DeviceError, Unreachable) as failed:
+                error = Unreachable(replica.name, replica.absent, "hsmctl hsm list") if replica.absent else failed
+        raise error
+
+    def generate(
+        self, replicas: Sequence[Replica], spec: KeySpec, *, seconds: float, allow_duplicate: bool = False
+    ) -> CreatedKeys:
+        """Create a key on the first replica, and check for up to `seconds` that all replicas list it.
+
+        Raises:
+            UsageError: CloudHSM does not support such a key.
+            Denied: The context does not allow changes, or the login was refused.
+            Conflict: An object with this label or id exists, there is no replica, or the key got more rights.
+        """
+        check_spec(spec)
+        break_glass = self.connection.check_may_write()
+        if not replicas:
+            raise Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+        login = self.connection.login(replicas[0])
+        deadline = self.clock.monotonic() + seconds
+        for reading in self.use(ReplicaChecks).readings(replicas, seconds=seconds):
+            if isinstance(reading.outcome, Ok) and not allow_duplicate:
+                _check_name_is_free(spec, reading.outcome.value, reading.replica)
+        place = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
+        self.journal.append("key-generate", {"spec": spec, **place, "break_glass": break_glass})
+        keys = self._make(replicas[0], login, spec, deadline)
+        made = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
+        self.journal.append("key-generated", {"label": spec.label, "seen_on": made.seen_on})
+        return made
+
+    def _make(self, replica: Replica, login: Login, spec: KeySpec, deadline: float) -> tuple[Key, ...]:
+        """Create the objects, and record in the journal whether they exist or whether that is unknown."""
+        asked = False
+        try:
+            with self.connection.tokens.open(replica, login, deadline) as token:
+                asked = True
+                return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
+        except HsmctlError as error:
+            unknown = asked and isinstance(error, Unreachable)
+            kind = "key-generate-unknown" if unknown else "key-not-generated"
+            self.journal.append(kind, {"label": spec.label, "error": str(error)})
+            if unknown:
+                raise Unreachable(
+                    error.what, f"{error.why}; the key may have been created", "hsmctl key list"
+                ) from error
+            raise
+
+    def seen(self, keys: tuple[Key, ...], replicas: Sequence[Replica], *, seconds: float) -> CreatedKeys:
+        """Wait until every replica lists the new objects with the same fingerprints, or the time is up.
+
+        The objects must be listed as the first replica shows them.
+        """
+        deadline = self.clock.monotonic() + seconds
+        wanted = {(key.identity, key.material) for key in keys}
+        while True:
+            left = max(0.5, deadline - self.clock.monotonic())
+            readings = list(self.use(ReplicaChecks).readings(replicas, seconds=left))
+            seen = {
+                reading.replica.name
+                for reading in readings
+                if isinstance(reading.outcome, Ok)
+                and wanted <= {(key.identity, key.material) for key in reading.outcome.value.keys}
+            }
+            if len(seen) == len(replicas) or self.clock.monotonic() >= deadline:
+                names = [replica.name for replica in replicas]
+                listed = next((each.outcome.value.keys for each in readings if isinstance(each.outcome, Ok)), ())
+                return CreatedKeys(
+                    keys=keys,
+                    made_on=replicas[0].name,
+                    seen_on=tuple(name for name in names if name in seen),
+                    missing_on=tuple(name for name in names if name not in seen),
+                    fingerprints=fingerprints_for_uris(listed),
+                )
+            self.clock.sleep(0.2)
+
+
+def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -> None:
+    """Reject a label or id that is in use: PKCS#11 would create a second key that cannot be told apart."""
+    for key in inventory.keys:
+        if key.identity.label == spec.label or key.identity.key_id == spec.key_id:
+            taken = f"label {text(spec.label)!r}" if key.identity.label == spec.label else f"id {spec.key_id.hex()}"
+            raise Conflict(f"{taken} is taken", f"{replica.name} has {key.algorithm} {key.identity}", "choose another")

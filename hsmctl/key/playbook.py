@@ -1,0 +1,21 @@
+"""How to run the plans for keys."""
+
+from __future__ import annotations
+
+from hsmctl.change.operations import Playbook
+from hsmctl.connection import Service
+from hsmctl.key.change import KeyChange, KeyChangeRunners
+from hsmctl.key.copy import KeyCopy, ReplicationCheck
+from hsmctl.key.rotation import KeyRotate
+
+
+class KeySteps(Service):
+    """The steps of this area."""
+
+    def playbook(self) -> Playbook:
+        """The steps of all plans for keys."""
+        use = self.use
+        parts = use(KeyChangeRunners), use(KeyCopy), use(ReplicationCheck), use(KeyRotate)
+        return Playbook(
+            {action: runner for part in parts for action, runner in part.runners.items()}, use(KeyChange).readers
+        )

@@ -1,0 +1,133 @@
+"""The values that the lab's program takes and answers: options, status, clones and faults."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx")
+"""The kinds of connection between the lab's client host and the HSMs."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabOptions:
+    """The options of a lab."""
+
+    hsms: int = 3
+    zones: int = 3
+    hsm_type: str = "hsm2m.medium"
+    delay: float = 0.0
+    """Seconds each state transition of the emulated service takes."""
+    seed_keys: int = 200
+    network: str = LAB_NETWORKS[0]
+    """Connection between the client host and the HSMs, one of LAB_NETWORKS."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabNode:
+    """One emulated HSM."""
+
+    hsm_id: str
+    cluster_id: str
+    zone: str
+    address: str
+    state: str
+    """running, unresponsive, building, dead, stopped."""
+    pid: int | None
+    pss_kib: int | None = None
+    """Proportional set size of its process."""
+    quarantined: int = 0
+    """Objects left unfinished by a killed process and put aside when the HSM started."""
+    waiting: int = 0
+    """Changes on other HSMs that are not replicated to it yet."""
+    faults: tuple[str, ...] = ()
+    """The names of its active faults."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabClientHost:
+    """The lab's client host, reached over SSH."""
+
+    name: str
+    state: str
+    """running, dead, stopped, or missing where this machine has no sshd."""
+    address: str
+    port: int
+    ssh_config: str
+    """Configuration file for `ssh -F`, in which the host has this name."""
+    cli: str
+    """Path of its cloudhsm-cli, which also runs on this machine."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabStatus:
+    """The state of a lab, from its supervisor or, if that is not running, from its folder."""
+
+    running: bool
+    healthy: bool
+    folder: str
+    endpoint_url: str | None
+    env: Mapping[str, str]
+    """Environment variables that make any AWS client use the lab."""
+    clusters: tuple[str, ...]
+    nodes: tuple[LabNode, ...]
+    options: LabOptions | None
+    pid: int | None = None
+    subnets: Mapping[str, str] | None = None
+    """Subnet id by zone, for CreateCluster."""
+    client_host: LabClientHost | None = None
+    """The host on which clients of the lab's HSMs run; None before the lab exists."""
+    faults: tuple[LabFault, ...] = ()
+    """The active faults, oldest first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CloneUser:
+    """The service that uses a copy of the lab's keys."""
+
+    owner: str = ""
+    """Its account on this machine; empty for that of the lab."""
+    cluster_id: str = ""
+    pin: str = field(default="", repr=False)
+    """`user:password` of its crypto user; empty for the lab's own."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabClone:
+    """Another program's own copy of the crypto user's keys."""
+
+    name: str
+    """Also the label of its token."""
+    folder: str
+    env: Mapping[str, str]
+    """Variables for the program: SOFTHSM2_CONF, and where to find the module, the token and the PIN."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabFaultKind:
+    """One kind of fault."""
+
+    name: str
+    family: str
+    takes: tuple[str, ...]
+    """Its parameters, of hsm, key, user, region, seconds."""
+    lasts: bool
+    """Whether it stays until it is cleared; a one-time event does not."""
+    says: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LabFault:
+    """One fault; without an id it is only requested."""
+
+    name: str
+    hsm: str | None = None
+    key: str | None = None
+    user: str | None = None
+    region: str | None = None
+    seconds: float | None = None
+    fault_id: str = ""
+    since: float | None = None
+    """Seconds since the epoch."""
+    heals: float | None = None
+    """When it clears automatically, in seconds since the epoch."""

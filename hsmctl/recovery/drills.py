@@ -1,0 +1,370 @@
+"""Restores a backup into a temporary cluster and compares it with a manifest: the plans and their steps.
+
+Once the temporary cluster exists, an error does not stop the operation: it becomes the result, the steps up to the
+comparison are skipped, and the cluster is deleted.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.polling import Wait, until
+from hsmctl.base.text_format import counted, instant, lasting
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.change_preconditions import crypto_user_uses, host_uses
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.connection import Connection, Service
+from hsmctl.recovery.drill_client import DrillReader
+from hsmctl.recovery.drill_removal import DrillRemoval
+from hsmctl.recovery.io.account import AwsRecoveryAccount
+from hsmctl.recovery.io.manifest_files import read_manifest
+from hsmctl.recovery.manifests import Manifests, VerifiedManifest
+from hsmctl.recovery.rules.drill import (
+    RECORD,
+    DrillNotPassed,
+    DrillResult,
+    DrillVerdict,
+    drill_results,
+    judged,
+    origin,
+    ready_backups,
+)
+from hsmctl.recovery.rules.drill_steps import REMOVAL, DrillAction, DrillClient, drill_steps, with_inputs
+from hsmctl.recovery.rules.finding import MORE_QUOTA
+from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, leftovers
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillOptions:
+    """What the operator chose for a drill; None for the default."""
+
+    manifest: Path | None = None
+    signer: Path | None = None
+    client: str | None = None
+    subnet: str | None = None
+
+
+class Drills(Service):
+    """Plans drills in one region."""
+
+    def newest(self, cluster_id: str) -> Backup:
+        """The newest READY backup of a cluster, or the newest copy of one in this region.
+
+        Raises:
+            Conflict: there is none.
+        """
+        plane = self.use(Clusters).plane
+        for backup in ready_backups(plane.backups(), cluster_id):
+            return backup
+        raise Conflict(f"no backup of {cluster_id}", f"none is READY in {plane.region}", "hsmctl backup list")
+
+    def plan_drill(self, backup: Backup, options: DrillOptions) -> Plan:
+        """Restore a backup into a temporary cluster, compare it with a manifest, and delete the cluster.
+
+        Raises:
+            Conflict: there is no fitting manifest, subnet or client host, or the backup is not READY.
+        """
+        source, drill, clusters = origin(backup), secrets.token_hex(8), self.use(Clusters).plane.clusters()
+        signed = self._manifest(backup, options)
+        cluster = next((each for each in clusters if each.cluster_id == source), None)
+        subnet = self._subnet(options.subnet, cluster)
+        restore = self._restore(backup, subnet, drill)
+        group = cluster.security_group if cluster and cluster.vpc_id == subnet.vpc_id else ""
+        client = self.use(DrillReader).choose(source, options.client, group)
+        steps = (*restore.steps, *drill_steps(client, subnet.zone, self._compared(backup, signed)))
+        inputs = {"drill": drill, "source": source, "backup": backup.backup_id, "region": restore.region}
+        checks = (each for each in restore.preconditions if not each.waived)
+        return replace(
+            restore,
+            title=f"drill {backup.backup_id} of {source} in a temporary cluster",
+            noun=NOUN,
+            subject=f"drill-{source}",
+            steps=with_inputs(steps, inputs),
+            preconditions=(_is_signed(signed), *checks, self._hsm_quota(clusters, client.hsms)),
+            warnings=tuple(_warnings(client, signed.manifest.taken_at, self._taken(backup))),
+            cost=self._cost(client.hsms, steps),
+        )
+
+    def plan_clean(self, cluster_id: str | None) -> Plan:
+        """Delete this temporary cluster, or the only one, and its backups.
+
+        Raises:
+            Conflict: there is no such cluster, or its drill can be resumed.
+        """
+        left = self._leftover(cluster_id)
+        if left.resume:
+            raise Conflict(left.cluster_id, "its drill is still open", left.resume)
+        known = left.operation.plan.steps if left.operation else ()
+        steps = (*REMOVAL, *(step for step in known if step.action == DrillAction.UNCONFIGURE_CLIENT))
+        inputs = {"drill": left.drill, "source": left.source, "backup": left.backup, "region": self.plane.region}
+        steps = with_inputs(steps, {**inputs, TEMPORARY: left.cluster_id})
+        warnings = () if known else ("the journal does not have its drill: another machine may still be running it",)
+        title = f"delete {left.cluster_id}, the temporary cluster of a drill"
+        return self.connection.plan(NOUN, title, None, steps, subject=left.cluster_id, warnings=warnings)
+
+    def _leftover(self, cluster_id: str | None) -> DrillLeftover:
+        plane = self.use(Clusters).plane
+        every = leftovers(plane.clusters(), plane.backups(), self.connection.operations.all())
+        chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
+        if not every:
+            raise Conflict("nothing to delete", f"no drill left anything in {plane.region}", "hsmctl cluster list")
+        if len(chosen) != 1:
+            names = ", ".join(each.cluster_id for each in every)
+            raise Conflict(cluster_id or "recovery clean", f"the temporary clusters are {names}", "give one of them")
+        return chosen[0]
+
+    def _taken(self, backup: Backup) -> datetime:
+        return backup.created or self.clock.now()
+
+    def _manifest(self, backup: Backup, options: DrillOptions) -> VerifiedManifest:
+        file = options.manifest or self.use(Manifests).nearest(origin(backup), self._taken(backup))
+        signed = self.use(Manifests).verified(file, options.signer)
+        manifest = signed.manifest
+        if manifest.cluster_id != origin(backup):
+            why = f"it is about {manifest.cluster_id}, but the backup is of {origin(backup)}"
+            raise Conflict(str(file), why, "give another --manifest or --backup")
+        if manifest.as_user.lower() != self.context.user.lower():
+            why = f"it lists the keys that {manifest.as_user} can see, and the context has another crypto user"
+            raise Conflict(str(file), why, f"use a context with the user {manifest.as_user}")
+        return signed
+
+    def _subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
+        """This subnet, else one in which the source cluster works, else one of the context."""
+        own = (*(hsm.subnet_id for hsm in cluster.active_hsms), *cluster.subnets.values()) if cluster else ()
+        name = next(filter(None, (wanted, *own, *self.context.subnets.values())), "")
+        for subnet in self.use(AwsClusterPlacement).subnets([name]) if name else ():
+            return subnet
+        why = f"{name or 'the cluster of the backup'} is not in {self.use(Clusters).plane.region}"
+        raise Conflict("no subnet for the temporary cluster", why, "--subnet ID")
+
+    def _restore(self, backup: Backup, subnet: ClusterSubnet, drill: str) -> Plan:
+        """The plan of `cluster create --from-backup`. With one subnet, no KMS key store can ever use the cluster."""
+        new = NewCluster(
+            subnets=(subnet.subnet_id,),
+            hsm_type=HSM_TYPE,
+            mode="",
+            retention_days=min(RETENTION_DAYS),
+            tags={"Name": "hsmctl-drill", TAG: drill, SOURCE_TAG: origin(backup)},
+            backup=backup.backup_id,
+        )
+        return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
+
+    def _compared(self, backup: Backup, signed: VerifiedManifest) -> dict[str, str]:
+        taken, ready = self._taken(backup), ready_backups(self.use(Clusters).plane.backups(), origin(backup))
+        older = next((each.backup_id for each in ready if self._taken(each) < taken), "")
+        return {"manifest": str(signed.file), "sha256": signed.digest, "backup_at": taken.isoformat(), "older": older}
+
+    def _hsm_quota(self, clusters: Sequence[Cluster], more: int) -> Precondition:
+        quota = self.use(AwsRecoveryAccount).quotas(self.use(Clusters).plane.region).hsms
+        used = sum(len(existing_hsms(cluster)) for cluster in clusters)
+        whose = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
+        return Precondition(
+            what=f"the account's quota allows {counted(more, 'more HSM')}",
+            problem="the account's HSM quota is used up",
+            holds=quota.documented or used + more <= quota.value,
+            why=f"{used} of {quota.value} HSMs ({whose})",
+            fix=MORE_QUOTA,
+        )
+
+    def _cost(self, hsms: int, steps: Sequence[Step]) -> str:
+        time = f"{counted(hsms, 'HSM')} for about {lasting(sum((s.usual for s in steps if s.usual), timedelta()))}"
+        price = self.context.price_per_hour
+        if price is None:
+            return f"{time}, at AWS's price per hour (set price_per_hour in the context to see it)"
+        return f"{time}, at {hsms * price:.2f} USD per hour"
+
+
+def _is_signed(signed: VerifiedManifest) -> Precondition:
+    manifest = signed.manifest
+    holds = f"{counted(len(manifest.keys), 'key')} and {counted(len(manifest.users), 'user')}"
+    why = f"{holds} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
+    return Precondition(what="the manifest is as it was signed", holds=True, why=why)
+
+
+def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
+    yield "if the drill is interrupted, the temporary cluster costs money until you resume the operation"
+    if manifest_at > backup_at:
+        yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users count as missing"
+    if not client.own_file:
+        yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
+
+
+def lasting_cluster(connection: Connection, cluster_id: str | None) -> Cluster:
+    """The cluster with this id, or the only one that is not the temporary cluster of a drill."""
+    lasting = [] if cluster_id else [each for each in connection.account.clusters() if TAG not in each.tags]
+    return lasting[0] if len(lasting) == 1 else connection.account.only(cluster_id)
+
+
+_COUNT_LIMIT = timedelta(minutes=10)
+"""How long to wait for the first key count of a new HSM in CloudWatch."""
+_UNRESTORABLE = "the backup is damaged, or AWS could create no HSM in this zone: a drill of another backup tells which"
+
+
+class DrillRunners(Service):
+    """Runs the steps of `drill_steps`."""
+
+    def playbook(self) -> Playbook:
+        """How drills are run; clusters and HSMs are created as in every other plan."""
+        usual = self.use(ClusterSteps).playbook().runners
+        runners: Mapping[str, Runner] = {
+            ClusterAction.CREATE_CLUSTER: replace(usual[ClusterAction.CREATE_CLUSTER], look=self._tagged),
+            # Without an answer the cluster may not be listed yet, and would be taken as deleted.
+            ClusterAction.WAIT_CLUSTER: _going_on(usual[ClusterAction.WAIT_CLUSTER], Conflict),
+            DrillAction.ADMIT_CLIENT: _going_on(Runner(self._admit)),
+            ClusterAction.CREATE_HSM: _going_on(usual[ClusterAction.CREATE_HSM]),
+            ClusterAction.WAIT_HSM: _going_on(usual[ClusterAction.WAIT_HSM]),
+            DrillAction.COMPARE_MANIFEST: Runner(self._compare, self._recorded, uses=crypto_user_uses),
+            **self.use(DrillRemoval).runners(),
+            DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses),
+            DrillAction.REPORT_DRILL: Runner(self._report),
+        }
+        return Playbook({action: _on_temporary(runner) for action, runner in runners.items()})
+
+    def result(self, step: Step) -> DrillResult:
+        """The recorded result of the drill with this step.
+
+        Raises:
+            OperationFailed: the journal has lost it.
+        """
+        found = drill_results(self.journal.records()).get(step.inputs["drill"])
+        if found is None:
+            raise OperationFailed("no result of the drill", "its record in the journal is damaged", "hsmctl doctor")
+        return found
+
+    def _tagged(self, step: Step, _: StepResults) -> StepResults | None:
+        """Find the cluster by its tag: one that somebody else restored meanwhile must not be taken and deleted."""
+        ours = (each for each in self.plane.clusters() if each.tags.get(TAG) == step.inputs["drill"])
+        return next(({TEMPORARY: each.cluster_id} for each in ours), None)
+
+    def _admit(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield "calling AuthorizeSecurityGroupIngress"
+        self.use(AwsRecoveryAccount).admit(self.account.cluster(found["cluster_id"]), step.inputs["peers"].split())
+        return {}
+
+    def _compare(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        result = _begun(step.inputs, found["cluster_id"], self.clock.now())
+        try:
+            result = _stopped(result, found) if "problem" in found else (yield from self._read(step, result))
+        except HsmctlError as error:
+            result = replace(result, says=str(error), fix=error.hint)
+        self.journal.append(RECORD, {"cluster": result.cluster_id, "what": str(result), "result": result})
+        return {"result": str(result)}
+
+    def _recorded(self, step: Step, _: StepResults) -> StepResults | None:
+        result = drill_results(self.journal.records()).get(step.inputs["drill"])
+        return {"result": str(result)} if result else None
+
+    def _read(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
+        host, cluster = step.inputs["host"], self.account.cluster(base.temporary_cluster)
+        manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
+        yield f"running cloudhsm-cli on {host}"
+        restored = self.use(DrillReader).read(host, cluster, base.cluster_id, own_file=bool(step.inputs["own_file"]))
+        if manifest.hidden_keys and not restored.unread:
+            restored = replace(restored, count=(yield from self._count(cluster)))
+        return judged(base, manifest, restored)
+
+    def _count(self, cluster: Cluster) -> Wait[int | None]:
+        """CloudWatch's count of the cluster's token keys; None if it does not arrive."""
+
+        def look() -> list[float]:
+            ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+            samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, KEY_METRIC, _COUNT_LIMIT)
+            return [values[-1].value for values in samples.values() if values]
+
+        says, every = "waiting for CloudWatch to count the keys of other users", self.connection.poll_interval
+        try:
+            counts = yield from until(look, bool, lambda _: says, clock=self.clock, every=every, limit=_COUNT_LIMIT)
+        except HsmctlError:
+            return None
+        return int(max(counts))
+
+    def _unconfigure(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield f"connecting to {step.inputs['host']}"
+        self.use(DrillReader).unconfigure(
+            step.inputs["host"], found["cluster_id"], own_file=bool(step.inputs["own_file"])
+        )
+        return {}
+
+    def _report(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        result = self.result(step)
+        yield result.verdict
+        if result.verdict is not DrillVerdict.PASSED:
+            raise DrillNotPassed(result)
+        return {}
+
+
+def _on_temporary(runner: Runner) -> Runner:
+    """The runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
+
+    def known(step: Step, found: StepResults) -> StepResults:
+        return {**found, "cluster_id": found.get(TEMPORARY) or step.inputs.get(TEMPORARY, "")}
+
+    def run(step: Step, found: StepResults) -> Wait[StepResults]:
+        news = yield from runner.run(step, known(step, found))
+        return {TEMPORARY if name == "cluster_id" else name: value for name, value in news.items()}
+
+    def look(step: Step, found: StepResults) -> StepResults | None:
+        return runner.look(step, known(step, found)) if runner.look else None
+
+    return Runner(run, look, late=runner.late, uses=runner.uses)
+
+
+def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:
+    """The runner whose error becomes the result `problem`, and which is skipped after an earlier problem."""
+
+    def run(step: Step, found: StepResults) -> Wait[StepResults]:
+        if "problem" in found:
+            yield "skipped"
+            return {}
+        try:
+            return (yield from runner.run(step, found))
+        except OperationFailed as error:
+            news = {"problem": str(error), "restored": "no"}
+        except after as error:
+            news = {"problem": str(error), "fix": error.hint}
+        yield f"failed: {news['problem']}"
+        return news
+
+    return replace(runner, run=run)
+
+
+def _begun(inputs: Mapping[str, str], temporary: str, now: datetime) -> DrillResult:
+    """A result without a verdict, with the next step for a bad backup."""
+    older = inputs["older"]
+    return DrillResult(
+        drill_id=inputs["drill"],
+        cluster_id=inputs["source"],
+        backup_id=inputs["backup"],
+        backup_at=datetime.fromisoformat(inputs["backup_at"]),
+        region=inputs["region"],
+        temporary_cluster=temporary,
+        manifest=inputs["manifest"],
+        manifest_sha256=inputs["sha256"],
+        at=now,
+        fix=f"hsmctl backup drill --backup {older}" if older else "repeat the drill after the next backup",
+    )
+
+
+def _stopped(base: DrillResult, found: StepResults) -> DrillResult:
+    """The result of a drill that did not get as far as reading."""
+    if "restored" not in found:
+        return replace(base, says=found["problem"], fix=found["fix"])
+    says = f"AWS could not restore an HSM from it: {found['problem']}"
+    return replace(base, verdict=DrillVerdict.FAILED, says=says, notes=(_UNRESTORABLE,))

@@ -1,0 +1,1 @@
+"""The files of the state folder, and the bucket in S3."""

@@ -1,0 +1,282 @@
+"""The history of checks: an SQLite file in the state folder, readable only by its owner.
+
+`PRAGMA user_version` is the version of the format. Older files are upgraded step by step, newer ones are refused. Old
+checks are deleted. The file contains labels, ids and counts, no secret.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Protocol
+
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.private_files import private_folder
+from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
+from hsmctl.token.rules.key import Identity, ObjectClass
+
+MEMORY = timedelta(days=400)
+"""How long checks are kept."""
+_WAIT_SECONDS = 1.0
+"""How long to wait for another process that is writing."""
+_STEPS = (
+    """
+    CREATE TABLE checks (
+        id INTEGER PRIMARY KEY, at TEXT NOT NULL, scope TEXT NOT NULL, verdict TEXT NOT NULL, says TEXT NOT NULL,
+        exit INTEGER NOT NULL, keys INTEGER NOT NULL
+    );
+    CREATE INDEX checks_by_scope ON checks (scope, at);
+    CREATE TABLE replicas (
+        check_id INTEGER NOT NULL REFERENCES checks ON DELETE CASCADE, name TEXT NOT NULL, keys INTEGER,
+        wrong INTEGER NOT NULL
+    );
+    CREATE INDEX replicas_by_check ON replicas (check_id);
+    CREATE TABLE troubles (
+        check_id INTEGER NOT NULL REFERENCES checks ON DELETE CASCADE, class TEXT NOT NULL, key_id BLOB NOT NULL,
+        label BLOB NOT NULL, replica TEXT NOT NULL, cell TEXT NOT NULL
+    );
+    CREATE INDEX troubles_by_check ON troubles (check_id);
+    CREATE TABLE sightings (
+        scope TEXT NOT NULL, class TEXT NOT NULL, key_id BLOB NOT NULL, label BLOB NOT NULL, first_seen TEXT NOT NULL,
+        appeared INTEGER NOT NULL, PRIMARY KEY (scope, class, key_id, label)
+    ) WITHOUT ROWID;
+    """,
+)
+"""What each version adds to the one before."""
+VERSION = len(_STEPS)
+_PROBLEMS = "CREATE TABLE IF NOT EXISTS problems (scope TEXT, subject TEXT, at TEXT, says TEXT)"
+"""Created by the first problem. Older versions ignore the table, so it needs no new format."""
+
+
+class SqliteHistory:
+    """The history in a file, which is created by the first record."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
+        """Record a check and the keys that it found. A check without replicas did not list the keys."""
+        with self._opened() as database:
+            compared = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
+            known = database.execute(compared, (check.scope,)).fetchone()
+            _insert(database, check)
+            if check.replicas:
+                _sight(database, check, keys, appeared=known is not None)
+            # Two at a time: a clock that is years ahead for a moment must not delete the history.
+            database.execute(
+                "DELETE FROM checks WHERE id IN (SELECT id FROM checks WHERE at < ? ORDER BY id LIMIT 2)",
+                (_text(check.at - MEMORY),),
+            )
+
+    def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
+        """The checks of a scope, or of all scopes, in the order in which they were made, whatever the clock said."""
+        with self._reading() as database:
+            rows = database.execute(
+                "SELECT id, at, scope, verdict, says, exit, keys FROM checks"
+                " WHERE at >= ? AND scope = coalesce(?, scope) ORDER BY id",
+                (_text(since), scope),
+            ).fetchall()
+            return tuple(_past(database, row) for row in rows)
+
+    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
+        """The problems of a cluster that were found and not yet seen to be gone."""
+        with self._reading() as database:
+            if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'problems'").fetchone():
+                return ()
+            rows = database.execute("SELECT subject, at, says FROM problems WHERE scope = ?", (cluster_id,))
+            return tuple(KnownProblem(subject, datetime.fromisoformat(at), says) for subject, at, says in rows)
+
+    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
+        """Replace the problems of these subjects."""
+        with self._opened() as database:
+            database.execute(_PROBLEMS)
+            gone = [(cluster_id, subject) for subject in subjects]
+            database.executemany("DELETE FROM problems WHERE scope = ? AND subject = ?", gone)
+            rows = [(cluster_id, each.subject, _text(each.at), each.says) for each in problems]
+            database.executemany("INSERT INTO problems VALUES (?, ?, ?, ?)", rows)
+
+    def appeared(self, scope: str) -> Mapping[Identity, datetime]:
+        """When keys appeared that an earlier check of this scope did not find."""
+        return self._sightings(scope, "appeared")
+
+    def sighted(self, scope: str) -> Mapping[Identity, datetime]:
+        """When the keys that still exist in this scope were first found."""
+        return self._sightings(scope, "1")
+
+    def _sightings(self, scope: str, where: str) -> Mapping[Identity, datetime]:
+        chosen = "SELECT class, key_id, label, first_seen FROM sightings WHERE scope = ? AND "
+        with self._reading() as database:
+            rows = database.execute(chosen + where, (scope,))
+            return {_identity(*row[:3]): datetime.fromisoformat(row[3]) for row in rows}
+
+    @contextmanager
+    def _opened(self) -> Iterator[sqlite3.Connection]:
+        """Open the database in one transaction, upgraded to this version."""
+        with self._errors_translated():
+            private_folder(self._path.parent)
+            os.close(os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+            with closing(sqlite3.connect(self._path, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
+                database.execute("PRAGMA foreign_keys = ON")
+                database.execute("BEGIN IMMEDIATE")
+                _bring_forward(database, self._path)
+                yield database
+                database.execute("COMMIT")
+
+    @contextmanager
+    def _reading(self) -> Iterator[sqlite3.Connection]:
+        """Open the database without a write lock, which a read-only folder does not give; empty if there is none."""
+        with self._errors_translated():
+            name = self._path if self._path.exists() and self._path.stat().st_size else ":memory:"
+            with closing(sqlite3.connect(name, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
+                database.execute("BEGIN")
+                _bring_forward(database, self._path)
+                yield database
+
+    @contextmanager
+    def _errors_translated(self) -> Iterator[None]:
+        try:
+            yield
+        except (sqlite3.Error, OSError, ValueError) as error:
+            raise Unreachable(str(self._path), str(error), "hsmctl doctor") from error
+
+
+def _bring_forward(database: sqlite3.Connection, path: Path) -> None:
+    """Upgrade the database to the format of this version.
+
+    Raises:
+        Conflict: its format is newer.
+    """
+    (version,) = database.execute("PRAGMA user_version").fetchone()
+    if version > VERSION:
+        raise Conflict(str(path), f"its format is {version}; this hsmctl reads up to {VERSION}", "update hsmctl")
+    for step in _STEPS[version:]:
+        for statement in filter(str.strip, step.split(";")):
+            database.execute(statement)
+    if version < VERSION:
+        database.execute(f"PRAGMA user_version = {VERSION}")
+
+
+def _insert(database: sqlite3.Connection, check: PastCheck) -> None:
+    row = (_text(check.at), check.scope, check.verdict, check.says, check.exit, check.keys)
+    number = database.execute(
+        "INSERT INTO checks (at, scope, verdict, says, exit, keys) VALUES (?, ?, ?, ?, ?, ?)", row
+    ).lastrowid
+    database.executemany(
+        "INSERT INTO replicas VALUES (?, ?, ?, ?)", [(number, one.name, one.keys, one.wrong) for one in check.replicas]
+    )
+    database.executemany(
+        "INSERT INTO troubles VALUES (?, ?, ?, ?, ?, ?)",
+        [(number, *_columns(one.identity), one.replica, one.cell.value) for one in check.troubles],
+    )
+
+
+def _sight(database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity], *, appeared: bool) -> None:
+    """Record keys that are new in the scope, and remove missing ones unless an unreadable replica may hold them."""
+    known = {
+        _identity(*row)
+        for row in database.execute("SELECT class, key_id, label FROM sightings WHERE scope = ?", (check.scope,))
+    }
+    database.executemany(
+        "INSERT INTO sightings VALUES (?, ?, ?, ?, ?, ?)",
+        [(check.scope, *_columns(name), _text(check.at), appeared) for name in keys - known],
+    )
+    if all(one.keys is not None for one in check.replicas):
+        database.executemany(
+            "DELETE FROM sightings WHERE scope = ? AND class = ? AND key_id = ? AND label = ?",
+            [(check.scope, *_columns(name)) for name in known - keys],
+        )
+
+
+def _past(database: sqlite3.Connection, row: tuple[int, str, str, str, str, int, int]) -> PastCheck:
+    number, at, scope, verdict, says, code, keys = row
+    replicas = database.execute("SELECT name, keys, wrong FROM replicas WHERE check_id = ?", (number,))
+    troubles = database.execute(
+        "SELECT class, key_id, label, replica, cell FROM troubles WHERE check_id = ?", (number,)
+    )
+    return PastCheck(
+        at=datetime.fromisoformat(at),
+        scope=scope,
+        verdict=verdict,
+        says=says,
+        exit=code,
+        keys=keys,
+        replicas=tuple(PastReplica(name=name, keys=held, wrong=wrong) for name, held, wrong in replicas),
+        troubles=tuple(
+            PastProblem(identity=_identity(*each[:3]), replica=each[3], cell=Cell(each[4])) for each in troubles
+        ),
+    )
+
+
+def _columns(name: Identity) -> tuple[str, bytes, bytes]:
+    return name.object_class.value, name.key_id, name.label
+
+
+def _identity(object_class: str, key_id: bytes, label: bytes) -> Identity:
+    return Identity(ObjectClass(object_class), key_id, label)
+
+
+def _text(moment: datetime) -> str:
+    """A time as text, in a form that sorts correctly."""
+    return moment.isoformat(timespec="microseconds")
+
+
+class History(Protocol):
+    """The checks made on this machine."""
+
+    def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
+        """Record a check and the keys that it found.
+
+        Raises:
+            Unreachable: the history cannot be written now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
+        """The checks of a scope, or of all scopes, oldest first.
+
+        Raises:
+            Unreachable: the history cannot be read now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
+        """The problems of a cluster that were found and not yet seen to be gone.
+
+        Raises:
+            Unreachable: the history cannot be read now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
+        """Replace the problems of these subjects.
+
+        Raises:
+            Unreachable: the history cannot be written now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def appeared(self, scope: str) -> Mapping[Identity, datetime]:
+        """When keys appeared that an earlier check of this scope did not find. Older keys are left out.
+
+        Raises:
+            Unreachable: the history cannot be read now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...
+
+    def sighted(self, scope: str) -> Mapping[Identity, datetime]:
+        """When the keys that still exist in this scope were first found. They can be older than that.
+
+        Raises:
+            Unreachable: the history cannot be read now.
+            Conflict: a newer hsmctl wrote the history.
+        """
+        ...

@@ -1,0 +1,147 @@
+"""Finds what is wrong with the files of the state folder, with a repair for each problem."""
+
+from __future__ import annotations
+
+import json
+import os
+import sqlite3
+import stat
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+from glob import glob
+from pathlib import Path
+from shlex import quote
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.text_format import numbered
+from hsmctl.state.io.journal_file import FileJournal
+
+JOURNAL = "journal.jsonl"
+_FILES = (
+    JOURNAL,
+    "history.sqlite",
+    "breaker.json",
+    "breaker.key",
+    "ui.json",
+    "holds/*.json",
+    "ceremony/*/*",
+    "team/*.sqlite",
+)
+_FOLDERS = ("locks", "holds", "ceremony", "ceremony/*", "team")
+_LEAST_FREE = 1 << 20
+"""Bytes that must be free on the disk, so that changes can be recorded."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StateProblem:
+    """One problem of the state folder."""
+
+    says: str
+    next_step: str
+    repair: Callable[[], None] | None = None
+    """Repairs it without losing anything; None if the operator has to decide."""
+
+
+def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -> Iterator[StateProblem]:
+    """Every problem of an existing state folder; `read` reads a file as commands do, and raises their error."""
+    yield from _disk(folder)
+    yield from _access(folder, 0o700)
+    for path in _matching(folder, _FOLDERS):
+        yield from _access(path, 0o700)
+    for path in _matching(folder, ("locks/*",)):
+        yield from _access(path, 0o600)
+    for path in _matching(folder, _FILES):
+        yield from _access(path, 0o600)
+        if os.access(path, os.R_OK):
+            yield from _journal(FileJournal(path, clock), path) if path.name == JOURNAL else _content(path, read)
+
+
+def _matching(folder: Path, patterns: Iterable[str]) -> list[Path]:
+    """The paths that can be looked at, without temporary files and those that were set aside."""
+    names = (name for pattern in patterns for name in sorted(glob(pattern, root_dir=folder)))  # noqa: PTH207
+    return [folder / name for name in names if ".damaged" not in name and os.access(folder / name, os.F_OK)]
+
+
+def _disk(folder: Path) -> Iterator[StateProblem]:
+    """Whether something can be written."""
+    disk = os.statvfs(folder)
+    if disk.f_flag & os.ST_RDONLY:
+        yield StateProblem(says=f"{folder} is on a read-only file system", next_step="set HSMCTL_STATE_HOME")
+    elif disk.f_bavail * disk.f_frsize < _LEAST_FREE:
+        yield StateProblem(says=f"the disk of {folder} is full", next_step=f"df -h {quote(str(folder))}")
+
+
+def _access(path: Path, mode: int) -> Iterator[StateProblem]:
+    """Whether a file belongs to this user alone."""
+    status, name = path.stat(), quote(str(path))
+    if status.st_uid != os.geteuid():
+        yield StateProblem(
+            says=f"{path} belongs to user id {status.st_uid}", next_step=f"chown -R {os.geteuid()} {name}"
+        )
+    elif stat.S_IMODE(status.st_mode) & 0o077:
+        yield StateProblem(
+            says=f"other users can open {path}", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
+        )
+    elif status.st_mode & mode != mode:
+        yield StateProblem(
+            says=f"you may not write {path}", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
+        )
+
+
+def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
+    try:
+        damaged, changed = journal.unreadable(), journal.broken()
+    except HsmctlError as error:
+        yield StateProblem(says=str(error), next_step=error.hint)
+        return
+    if damaged:
+        yield StateProblem(
+            says=f"{numbered('line', damaged)} of {path} cannot be read: an open operation can be missing",
+            next_step="compare hsmctl hsm list with what was changed last, then hsmctl doctor --repair",
+            repair=partial(journal.accept, (*damaged, *changed)),
+        )
+    elif changed:
+        yield StateProblem(
+            says=f"{path} was changed before {numbered('line', changed)}",
+            next_step="compare open operations with hsmctl operation show ID, then hsmctl doctor --repair",
+            repair=partial(journal.accept, changed),
+        )
+
+
+def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProblem]:
+    """Whether the content can be read, and by this version."""
+    try:
+        if not path.stat().st_size:
+            yield _damaged(path, "is empty")
+        elif path.suffix in _VERSIONS and (version := _VERSIONS[path.suffix](path)) != _VERSION:
+            yield StateProblem(says=f"{path} has format {version}", next_step="update hsmctl")
+        else:
+            read(path)
+    except (HsmctlError, OSError, sqlite3.Error, ValueError, KeyError, TypeError, RecursionError):
+        yield _damaged(path, "is damaged")
+
+
+def _damaged(path: Path, says: str) -> StateProblem:
+    # Without the file its cluster is not on hold any more.
+    first = "hsmctl sync check; if the HSMs agree: " if path.parent.name == "holds" else ""
+    return StateProblem(says=f"{path} {says}", next_step=f"{first}mv {quote(str(path))} {quote(f'{path}.damaged')}")
+
+
+def _version_of_document(path: Path) -> object:
+    return json.loads(path.read_bytes())["v"]
+
+
+def _version_of_database(path: Path) -> object:
+    with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True, timeout=1)) as database:
+        (result,) = database.execute("PRAGMA quick_check(1)").fetchone()
+        if result != "ok":
+            raise ValueError(result)
+        return database.execute("PRAGMA user_version").fetchone()[0]
+
+
+_VERSION = 1
+"""The format of every file of the state folder that this version writes."""
+_VERSIONS: Mapping[str, Callable[[Path], object]] = {".json": _version_of_document, ".sqlite": _version_of_database}

@@ -1,0 +1,88 @@
+"""Earlier sync checks, and problems that were found, as they are stored."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from enum import StrEnum
+
+from hsmctl.token.rules.key import Identity
+
+
+class Cell(StrEnum):
+    """One key on one replica, worst first."""
+
+    MISSING = "missing"
+    DIFFERENT = "different"
+    ATTRIBUTES = "attributes"
+    CHANGING = "changing"
+    """It differed in one of two readings only: it was created, deleted or changed in between."""
+    HEALING = "healing"
+    """It is missing, but so new that the service may still be copying it."""
+    UNREADABLE = "unreadable"
+    UNPROVEN = "unproven"
+    REPORTED = "reported"
+    PROVED = "proved"
+
+
+WELL = ("no difference seen", "in sync")
+"""The verdicts without a problem."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PastReplica:
+    """One replica in one check."""
+
+    name: str
+    keys: int | None
+    """None if it could not be read."""
+    wrong: int
+    """Number of keys that were missing, different, changing or healing."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PastProblem:
+    """One key that was wrong on one replica."""
+
+    identity: Identity
+    replica: str
+    cell: Cell
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PastCheck:
+    """One earlier check."""
+
+    at: datetime
+    scope: str
+    """The clusters that were compared, or the replicas if there was no cluster."""
+    verdict: str
+    says: str
+    exit: int
+    keys: int
+    replicas: tuple[PastReplica, ...]
+    """Empty if the cluster was checked by what AWS and a client host report."""
+    troubles: tuple[PastProblem, ...] = ()
+
+    @property
+    def well(self) -> bool:
+        """Whether the check found no problem."""
+        return self.verdict in WELL
+
+
+USERS, POLICIES, KEYS = "users", "policies", "keys"
+"""Subjects; each client host is one too."""
+
+
+@dataclass(frozen=True, slots=True)
+class KnownProblem:
+    """What was wrong with one subject of a cluster when it was last seen."""
+
+    subject: str
+    at: datetime
+    says: str
+
+    @property
+    def command(self) -> str:
+        """The command that checks the subject again."""
+        return "hsmctl sync check" if self.subject in (USERS, POLICIES, KEYS) else "hsmctl client check"

@@ -1,0 +1,59 @@
+"""Sets and releases holds. A cluster on hold refuses removals, because an HSM can hold the last copy of a key."""
+
+from __future__ import annotations
+
+from getpass import getuser
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.change.storage import Hold
+from hsmctl.connection import Service
+
+
+class ClusterHolds(Service):
+    """The holds on clusters; the journal records each change with its reason."""
+
+    def all(self) -> tuple[Hold, ...]:
+        """All holds, sorted by cluster.
+
+        Raises:
+            Conflict: a hold cannot be read.
+        """
+        return self.connection.holds.all()
+
+    def put(self, cluster_id: str, reason: str) -> Hold:
+        """Put a cluster on hold.
+
+        Raises:
+            UsageError: the reason is empty.
+            Conflict: the cluster is already on hold; the new reason would replace the old one.
+        """
+        check_reason(reason)
+        if known := self.connection.holds.of(cluster_id):
+            raise Conflict(
+                f"{cluster_id} is already on hold", f"by {known.set_by}: {known.reason}", "hsmctl sync hold list"
+            )
+        hold = Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
+        self.journal.append("hold-set", {"cluster": cluster_id, "reason": reason})
+        self.connection.holds.put(hold)
+        return hold
+
+    def release(self, cluster_id: str, reason: str) -> Hold:
+        """Release the hold on a cluster and return it.
+
+        Raises:
+            UsageError: the reason is empty.
+            Conflict: the cluster is not on hold.
+        """
+        check_reason(reason)
+        hold = self.connection.holds.of(cluster_id)
+        if hold is None:
+            raise Conflict(f"{cluster_id} is not on hold", "there is no hold to release", "hsmctl sync hold list")
+        self.journal.append("hold-released", {"cluster": cluster_id, "reason": reason, "held_for": hold.reason})
+        self.connection.holds.release(cluster_id)
+        return hold
+
+
+def check_reason(reason: str) -> None:
+    """Refuse an empty reason."""
+    if not reason.strip():
+        raise UsageError("--reason", "the reason is empty", "--reason TEXT; the journal keeps it")

@@ -1,1 +1,0 @@
-"""What sync asks of the outside world."""

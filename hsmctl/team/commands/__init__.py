@@ -1,1 +1,0 @@
-"""The commands `team` and `journal`."""

@@ -1,1 +1,0 @@
-"""Decisions and values of the shared state."""

@@ -1,0 +1,37 @@
+"""The crypto user that logs in to a token, and logins that were refused.
+
+An object is identified by the `Key` that listed it: its class, id and label, and if those are shared, its fingerprint.
+An operation acts on exactly one object or fails. Every method raises Unreachable if the token did not answer in time,
+and DeviceError, with the CKR name, if the token refused.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from hsmctl.base.secret import Secret
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """The crypto user and where its password is; the PIN of PKCS#11 is `user:password`."""
+
+    user: str
+    password: Secret
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RefusedLogin:
+    """A PIN that was refused and is not tried again."""
+
+    realm: str
+    """Whose user it is: the cluster's id, or the token's name."""
+    user: str
+    replica: str
+    """The HSM or token that refused."""
+    at: datetime
+    fingerprint: str
+    """A keyed digest of the PIN."""

@@ -1,0 +1,34 @@
+"""Certificate files in every layout give the same PEM."""
+
+from __future__ import annotations
+
+import ssl
+from datetime import UTC, datetime
+
+import pytest
+from support.initialization.certificates import root
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.pem import read_certificates
+
+PEM = root("one", datetime.now(UTC)).pem
+KEY = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
+FILES = {
+    "der": ssl.PEM_cert_to_DER_cert(PEM),
+    "utf-16": PEM.replace("\n", "\xa0\r\n").encode("utf-16"),
+    "code page": f"subject=Müller\n{PEM}".encode("cp1252"),
+    "one line": PEM.replace("\n", "\\n").encode(),
+    "with its key": (KEY + PEM).encode(),
+}
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_only_the_certificate_is_read(tmp_path, name):
+    (tmp_path / "ca").write_bytes(FILES[name])
+    assert read_certificates(tmp_path / "ca") == PEM
+
+
+def test_a_key_in_place_of_the_certificate_is_named(tmp_path):
+    (tmp_path / "ca").write_text(KEY)
+    with pytest.raises(UsageError, match="PRIVATE KEY block and no certificate"):
+        read_certificates(tmp_path / "ca")

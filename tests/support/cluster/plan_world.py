@@ -1,0 +1,34 @@
+"""Helpers to plan and run changes of a cluster in memory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from support.world import CLUSTER, FakePlane, World
+
+from hsmctl.app.plans import playbook_of
+from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.key_store import KeyStore
+from hsmctl.change.rules.event import StepDone, StepStarted
+from hsmctl.change.rules.plan import Plan
+from hsmctl.connection import Connection
+
+STORE = KeyStore(store_id="cks-1", name="orders", cluster_id=CLUSTER, state="connected")
+
+
+def opened(cluster: Cluster, folder: Path) -> tuple[World, Connection]:
+    """A world with this cluster, and hsmctl connected to it."""
+    outside = World(plane=FakePlane(cluster))
+    return outside, outside.hsmctl(folder=folder)
+
+
+def run(connection: Connection, plan: Plan) -> list[str]:
+    """Run a plan; returns the finished actions in order."""
+    started: dict[int, str] = {}
+    done = []
+    for event in connection.operations.apply(plan, playbook_of(connection, plan.noun)):
+        if isinstance(event, StepStarted):
+            started[event.number] = event.step.action
+        if isinstance(event, StepDone):
+            done.append(started[event.number])
+    return done

@@ -1,0 +1,10 @@
+"""Finds the links to on-premises networks in a scenario."""
+
+from __future__ import annotations
+
+from support.net.connectivity import Document, row
+
+
+def vpn(document: Document) -> Document:
+    """The one VPN connection."""
+    return row(document, "VpnConnections", "vpn-1")

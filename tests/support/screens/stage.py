@@ -1,0 +1,118 @@
+"""Runs the terminal UI for tests, with data in memory, and reads its screen as text."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from hsmctl.screens.app import HsmctlApp
+from support.world import World
+from textual.events import Paste
+from textual.pilot import Pilot
+from textual.widgets._toast import Toast
+
+from hsmctl.app import forms as form_runner
+from hsmctl.base.settings import Context
+from hsmctl.connection import Connection
+
+NEVER = 3_600.0
+"""A refresh interval longer than any test, in seconds."""
+PATIENCE = 30.0
+"""Seconds until a wait fails; enough for a busy machine."""
+
+
+@dataclass(frozen=True)
+class Stage:
+    """A running app, and the pilot that presses its keys."""
+
+    app: HsmctlApp
+    pilot: Pilot[None]
+
+    @property
+    def text(self) -> str:
+        """The text of the screen."""
+        drawn = self.app.screen._compositor.render_update(full=True, screen_stack=self.app._background_screens)
+        return "\n".join("".join(strip.text for strip in line) for line in drawn.strips)
+
+    @property
+    def messages(self) -> str:
+        """The messages on the screen, each in one line."""
+        shown = self.app.screen._compositor.visible_widgets
+        return "\n".join(str(each.render()) for each in shown if isinstance(each, Toast))
+
+    def line(self, part: str) -> str:
+        """The first line on the screen that has this text."""
+        return next((line for line in self.text.splitlines() if part in line), "")
+
+    async def sees(self, *parts: str) -> None:
+        """Wait until all these texts are on the screen; in a message, wherever its lines are wrapped."""
+        await self._until(lambda text: all(part in text or part in self.messages for part in parts), parts)
+
+    async def sees_line(self, *parts: str) -> None:
+        """Wait until one line on the screen has all these texts."""
+        await self._until(lambda text: any(all(part in line for part in parts) for line in text.splitlines()), parts)
+
+    async def misses(self, part: str) -> None:
+        """Wait until a text is not on the screen."""
+        await self._until(lambda text: part not in text, (f"the absence of {part}",))
+
+    async def settle(self) -> None:
+        """Wait until all requests are answered and the screen is drawn."""
+        await self.app.workers.wait_for_complete()
+        await self.pilot.pause()
+
+    async def press(self, *keys: str) -> None:
+        """Press keys and wait until their requests are answered."""
+        await self.pilot.press(*keys)
+        await self.app.workers.wait_for_complete()
+
+    async def enter(self, line: str) -> None:
+        """Enter a command after `:`."""
+        await self.pilot.press("colon")
+        self.app.post_message(Paste(line))
+        await self.pilot.press("enter")
+
+    async def until(self, reached: Callable[[], object], what: object) -> None:
+        """Wait until a condition is true; `what` names it in the error."""
+        deadline = time.monotonic() + PATIENCE
+        while not reached():
+            assert time.monotonic() < deadline, f"{what} is not on the screen:\n{self.text}"
+            await self.pilot.pause(0.01)
+
+    async def _until(self, shown: Callable[[str], bool], parts: Sequence[str]) -> None:
+        await self.until(lambda: shown(self.text), parts)
+
+
+@asynccontextmanager
+async def opened(
+    world: World | None = None,
+    context: Context | None = None,
+    size: tuple[int, int] = (80, 24),
+    *,
+    settled: bool = True,
+    ascii_only: bool = False,
+) -> AsyncIterator[Stage]:
+    """Run the app with a world, by default a healthy lab; `settled` waits for the first complete screen."""
+    connection = (world or World()).hsmctl(context)
+    async with staged(connection, size, settled=settled, ascii_only=ascii_only, every=NEVER) as stage:
+        yield stage
+
+
+@asynccontextmanager
+async def staged(
+    connection: Connection,
+    size: tuple[int, int] = (80, 24),
+    *,
+    settled: bool = True,
+    **options: Any,
+) -> AsyncIterator[Stage]:
+    """Run the app with a connection and further options."""
+    app = HsmctlApp(connection, forms=form_runner, **options)
+    async with app.run_test(size=size, notifications=True) as pilot:
+        stage = Stage(app, pilot)
+        if settled:
+            await stage.settle()
+        yield stage
