@@ -17,6 +17,8 @@ from support.command_run import hsmctl
 from support.integration.service_world import HostFile, MemoryServiceHost
 from support.world import World
 
+from hsmctl.integration.io.shell_host import ServiceHosts
+
 STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
 """Newest first, so that tests of only the newer ones share their copies."""
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
