@@ -39,6 +39,8 @@ RECENT = timedelta(minutes=30)
 _CLOUDTRAIL_SECONDS = 5.0
 """How long a plan waits for CloudTrail."""
 
+_RECENT_EVENTS = "recent CloudTrail events"
+
 
 @dataclass(frozen=True, slots=True)
 class _SourceEvents:
@@ -91,6 +93,10 @@ class Timelines(Service):
             places = [place for one, _ in told for place in one.more_queries]
         return timeline(cluster_id, since, until, happenings, looked)
 
+    def read_ahead(self) -> None:
+        """Start the read of CloudTrail that `warned` needs, which is the same for every cluster of the region."""
+        self.account.ahead(_RECENT_EVENTS, self._recent_events)
+
     def warned(self, plan: Plan) -> Plan:
         """Add warnings to a plan: who else changed its cluster recently, or that this is unknown.
 
@@ -98,20 +104,22 @@ class Timelines(Service):
         """
         if plan.cluster_id is None or not plan.account:
             return plan
-        now, name = self.clock.now(), plan.cluster_id
+        read = partial(self._changes_by_others, plan.cluster_id)
         deadline = self.clock.monotonic() + _CLOUDTRAIL_SECONDS
         try:
-            found = within(
-                lambda: self._changes_by_others(name, now), "CloudTrail", clock=self.clock, deadline=deadline
-            )
-            more = tuple(_warning(event, now) for event in found)
+            events = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
+            more = tuple(_warning(event, self.clock.now()) for event in events)
         except HsmctlError as error:
             more = (f"UNKNOWN whether someone else is changing this cluster: {error}",)
         return replace(plan, warnings=(*plan.warnings, *more))
 
-    def _changes_by_others(self, cluster_id: str, now: datetime) -> tuple[CloudTrailEvent, ...]:
-        events = self.use(AwsCloudTrail).of_service(now - RECENT, now).events
-        return changes_by_others(events, cluster_id, self.account.caller().arn)
+    def _changes_by_others(self, cluster_id: str) -> tuple[CloudTrailEvent, ...]:
+        recent = self.account.once(_RECENT_EVENTS, self._recent_events)
+        return changes_by_others(recent.events, cluster_id, self.account.caller().arn)
+
+    def _recent_events(self) -> CloudTrailEvents:
+        now = self.clock.now()
+        return self.use(AwsCloudTrail).of_service(now - RECENT, now)
 
     def _read(self, places: Sequence[_SourceQuery], deadline: float) -> list[tuple[_SourceEvents, SourceRead]]:
         told = []

@@ -119,6 +119,20 @@ def test_a_plan_warns_about_recent_changes_by_others() -> None:
     assert connection.use(Timelines).warned(replace(plan, cluster_id=None)).warnings == ()
 
 
+def test_a_warning_uses_the_events_that_were_read_ahead() -> None:
+    world = World()
+    connection = world.hsmctl()
+    plan = connection.use(ClusterSteps).plan_add_hsms(connection.account.cluster(CLUSTER), ["eu-central-1a"])
+    world.trail.events = [event("DeleteHsm", CLUSTER, minutes=4)]
+    connection.account.keep_answers()
+    connection.use(Timelines).read_ahead()
+    warnings = connection.use(Timelines).warned(plan).warnings
+    world.trail.events = []
+    assert connection.use(Timelines).warned(plan).warnings == warnings != ()
+    connection.account.forget_answers()
+    assert connection.use(Timelines).warned(plan).warnings == ()
+
+
 def test_events_of_the_service_are_shown_and_are_no_alarm() -> None:
     world = World()
     world.trail.events = [
