@@ -71,7 +71,6 @@ class Connection:
     """The passwords that reading needs."""
     answers: SecretCache = field(default_factory=SecretCache, repr=False)
     """Secrets typed for a change; the UI forgets them when the change has ended."""
-
     outside: dict[Callable[..., Any], Any] = field(default_factory=dict, repr=False)
     """Adapters that stand in for those of these classes; tests give fakes."""
     _parts: dict[Callable[..., Any], Any] = field(default_factory=dict, init=False, repr=False)
@@ -111,15 +110,14 @@ class Connection:
         from hsmctl.aws.session import Aws
 
         context, key = self.context, self.context.secret_access_key
+        prompt = Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")
         check_endpoint(context)
         return Aws(
             profile=context.profile,
             region=context.region,
             endpoint_url=context.endpoint_url,
             access_key_id=context.access_key_id,
-            secret_access_key=None
-            if key is None
-            else self.secret(key, Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")),
+            secret_access_key=None if key is None else self.secret(key, prompt),
             time_limit=self.time_limit,
         )
 
@@ -174,7 +172,7 @@ class Connection:
     @cached_property
     def initializations(self) -> InitializationStore:
         """How far the initializations of clusters have come."""
-        return self.state.ceremonies
+        return self.state.initializations
 
     @cached_property
     def breaker(self) -> FileBreaker:
@@ -319,9 +317,8 @@ class Connection:
             if replica.name == name and replica.cluster_id == (cluster_id or ""):
                 return replica
             if replica.name == name:
-                why = (
-                    f"the plan was made for {cluster_id or 'no cluster'}, this is {replica.cluster_id or 'no cluster'}"
-                )
+                planned, now = (each or "no cluster" for each in (cluster_id, replica.cluster_id))
+                why = f"the plan was made for {planned}, this is {now}"
                 raise Conflict(f"{name} is another token now", why, "hsmctl config show")
         raise Conflict(f"no replica {name}", "the plan was made where there was one", "hsmctl key list")
 
@@ -337,7 +334,7 @@ class Connection:
         """
         from hsmctl.token.replicas import lab_replicas
 
-        return lab_replicas(cluster) if self.context.kind is ContextKind.LAB else self.token_replicas()
+        return lab_replicas(cluster) if self.in_lab else self.token_replicas()
 
     def token_replicas(self) -> tuple[Replica, ...]:
         """The context's PKCS#11 tokens.
@@ -357,11 +354,7 @@ class Connection:
         return {**found, **{entry.label: found[entry.name] for entry in self.context.tokens if entry.label}}
 
     def token(self, name: str) -> Replica:
-        """The context's token of this name.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """The context's token of this name."""
         for replica in self.token_replicas():
             if replica.name == name:
                 return replica

@@ -1,4 +1,4 @@
-"""Every parser of our own gives a result or the expected error for any input; scripts/fuzz searches further."""
+"""Every parser of our own gives a result or the expected error for any input; a slow test searches further."""
 
 from __future__ import annotations
 

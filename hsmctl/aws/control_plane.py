@@ -23,7 +23,7 @@ Page = TypeVar("Page", bound=Mapping[str, Any])
 
 
 class ControlPlane:
-    """Implements ControlPlane with cloudhsmv2.
+    """The cloudhsmv2 service of one region.
 
     A change is sent only once, even if no answer arrives: the service has no client token, so a repeated CreateHsm
     could create a second HSM.

@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class SystemClock:
-    """The system clock, as `ports.Clock`."""
+    """The machine's clock."""
 
     def now(self) -> datetime:
         """The current time in UTC."""

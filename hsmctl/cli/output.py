@@ -15,14 +15,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
-from typing import TYPE_CHECKING, BinaryIO, TextIO, TypeVar, assert_never
+from typing import BinaryIO, TextIO, TypeVar, assert_never
 
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.text_format import clipped, printable
-
-if TYPE_CHECKING:
-    from hsmctl.cli.view import Check, Level, Origin, View
+from hsmctl.cli.view import Check, Level, Origin, Page, View
 
 T = TypeVar("T")
 
@@ -153,8 +151,6 @@ class Output:
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
         if self.format is Format.NAGIOS:
-            from hsmctl.cli.view import Level
-
             self._status(Level.UNKNOWN, f"{error} ({error.hint})" if error.hint else str(error), {}, lab=lab)
             return Level.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
@@ -185,8 +181,6 @@ class Output:
 
     def _table(self, view: View[T], document: T, now: datetime) -> None:
         """Write a table or details; if there is nothing to show, say so on standard error."""
-        from hsmctl.cli.view import Page
-
         if view.nothing and not view.items(document):
             self.say(view.nothing)
         else:

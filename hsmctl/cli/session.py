@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
+from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
+from hsmctl.base.fanout import within
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import ContextKind, Flags, Settings
-from hsmctl.change.operations import Playbook
+from hsmctl.base.settings_loader import LAB, chosen, folders, load
+from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask
+from hsmctl.cli.view import Origin, View
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -20,8 +24,8 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
     from hsmctl.aws.account import Account
+    from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.cli.view import View
     from hsmctl.token.rules.replica import Replica
 
 T = TypeVar("T")
@@ -30,7 +34,7 @@ _NAMING = 30.0
 _IN_CONTEXT = 'set its source in the context: password = { file = "…" }'
 ALL = "all"
 """Means every region."""
-Connect = Callable[[Settings, Callable[[Prompt], Secret]], "Connection"]
+Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
 
 
 @dataclass(kw_only=True)
@@ -71,8 +75,6 @@ class Session:
             UsageError: the configuration or the options are invalid.
             Conflict: the lab was chosen and does not exist.
         """
-        from hsmctl.base.settings_loader import load
-
         return self.connected(load(self.flags, self.environ))
 
     def elsewhere(self, context: str) -> Connection:
@@ -81,24 +83,16 @@ class Session:
         Raises:
             UsageError: there is no such context.
         """
-        from dataclasses import replace
-
-        from hsmctl.base.settings_loader import load
-
         return self.connected(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
 
     def in_region(self, connection: Connection, region: str) -> Connection:
         """The connection for the same context in another region."""
-        from dataclasses import replace
-
         context = replace(connection.context, region=region)
         return self.connected(replace(connection.settings, context=context))
 
     @cached_property
     def without_context(self) -> Connection:
         """The connection without a context, for the clock and for a lab that may not exist."""
-        from hsmctl.base.settings_loader import folders
-
         return self.connected(folders(self.environ))
 
     @property
@@ -126,8 +120,6 @@ class Session:
     @property
     def names_lab(self) -> bool:
         """Whether this run uses the lab; without a connection, as chosen by options and environment."""
-        from hsmctl.base.settings_loader import LAB, chosen
-
         if "connection" in vars(self):
             return self.connection.context.kind is ContextKind.LAB
         return self.flags.lab or chosen(self.flags, self.environ) == LAB
@@ -144,8 +136,6 @@ class Session:
 
     def log_to(self, stream: TextIO) -> None:
         """Write log records to the stream."""
-        from hsmctl.cli.logs import configure
-
         configure(int(self._text("verbose") or 0), stream)
 
     def check_account(self, cluster_id: str | None = None) -> None:
@@ -179,8 +169,6 @@ class Session:
         code: int = ExitCode.OK,
     ) -> int:
         """Write an answer that comes from the chosen context; returns the exit code for the format."""
-        from hsmctl.cli.view import Origin
-
         context = self.connection.context
         account, place = self._account or context.account_id, region or context.region
         origin = Origin(environment=context.kind, account=account, region=place)
@@ -195,8 +183,6 @@ class Session:
         warnings: tuple[str, ...] = (),
     ) -> int:
         """Write an answer that comes from this machine; returns the exit code."""
-        from hsmctl.cli.view import Origin
-
         chosen = ContextKind.LAB if self.names_lab else ContextKind.AWS
         origin = Origin(environment=environment or chosen, account=None, region=None)
         return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
@@ -208,12 +194,8 @@ class Session:
             Conflict: no cluster has this name, or several do.
             Unreachable: AWS did not answer within the time limit.
         """
-        from hsmctl.aws.cluster import called, is_id
-
         if is_id(text):
             return text
-        from hsmctl.base.fanout import within
-
         clock = self.connection.clock
         deadline = clock.monotonic() + (seconds or _NAMING)
         return called(text, within(self.account().clusters, "AWS", clock=clock, deadline=deadline)).cluster_id

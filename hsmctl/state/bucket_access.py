@@ -37,7 +37,7 @@ class BucketFailed(HsmctlError):
 
 
 class BucketAccess:
-    """Implements Bucket over another one; all its errors are BucketFailed."""
+    """The bucket as hsmctl uses it; all its errors are BucketFailed."""
 
     def __init__(self, url: str, bucket: Bucket, copy: StateCopy, clock: Clock) -> None:
         self.url = url

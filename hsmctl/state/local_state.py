@@ -51,7 +51,7 @@ class LocalState:
         return SqliteHistory(self.folder / "history.sqlite")
 
     @cached_property
-    def ceremonies(self) -> InitializationStore:
+    def initializations(self) -> InitializationStore:
         """The initializations of clusters."""
         from hsmctl.state.io.initialization_files import InitializationStore
 

@@ -25,7 +25,7 @@ _logger = logging.getLogger("hsmctl.team")
 
 
 class SharedHistory:
-    """Implements History. A check is stored on this machine first, so a failing bucket fails no check."""
+    """The checks of a team. A check is stored on this machine first, so a failing bucket fails no check."""
 
     def __init__(self, journal: SharedJournal, copy: StateCopy, local: History) -> None:
         self._journal = journal

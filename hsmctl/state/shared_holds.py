@@ -14,7 +14,7 @@ _HOLDS = "holds/"
 
 @dataclass(frozen=True, slots=True)
 class SharedHolds:
-    """Implements Holds; a hold that this machine set without the shared state counts too."""
+    """The holds of a team; a hold that this machine set without the shared state counts too."""
 
     journal: SharedJournal
     local: Holds

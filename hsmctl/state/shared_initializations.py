@@ -14,7 +14,7 @@ _PUBLIC = ("ceremony.json", TRANSCRIPT, "csr.pem", "signed.pem", "anchor.pem", "
 
 
 class SharedInitializations(InitializationStore):
-    """Implements InitializationStore; each document is also written to the state folder, where commands name it."""
+    """A team's initializations; each document is also written to the state folder, where commands name it."""
 
     def __init__(self, folder: Path, journal: SharedJournal) -> None:
         super().__init__(folder, journal.clock)

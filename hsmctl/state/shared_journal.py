@@ -29,7 +29,7 @@ _RESULTS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharedJournal:
-    """Implements Journal for all machines; it also carries documents, such as holds."""
+    """The journal of all machines; it also carries documents, such as holds."""
 
     clock: Clock
     bucket: BucketAccess

@@ -116,7 +116,7 @@ class TeamLock:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharedLocks:
-    """Implements Locks with this machine's own lock and a lease in the bucket."""
+    """The locks of a team: this machine's own lock and a lease in the bucket."""
 
     clock: Clock
     bucket: BucketAccess

@@ -51,7 +51,7 @@ class SharedState:
         )
         self.holds = SharedHolds(self.journal, local.holds)
         self.history = SharedHistory(self.journal, self.copy, local.history)
-        self.ceremonies = SharedInitializations(local.folder / "ceremony", self.journal)
+        self.initializations = SharedInitializations(local.folder / "ceremony", self.journal)
 
     @cached_property
     def machine(self) -> str:
@@ -83,7 +83,7 @@ class SharedState:
         parts = [records[at : at + _RECORDS_IN_AN_ENTRY] for at in range(0, len(records), _RECORDS_IN_AN_ENTRY)]
         entries = [SharedEntry(entry_id=_short_hash(part), machine=self.machine, records=(*part,)) for part in parts]
         known = self.log.documents()
-        if added := self.holds.joining(context.names, known) | self.ceremonies.joining(context.names, known):
+        if added := self.holds.joining(context.names, known) | self.initializations.joining(context.names, known):
             entries.insert(0, SharedEntry(entry_id=_short_hash(added), machine=self.machine, documents=added))
         return entries
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import sys
@@ -30,6 +31,13 @@ def holder(folder: Path) -> Iterator[subprocess.Popen[str]]:
         assert process.stdout is not None
         assert process.stdout.readline() == "held\n"
         yield process
+
+
+def test_a_process_with_the_id_of_a_killed_holder_holds_nothing(tmp_path: Path) -> None:
+    (tmp_path / "cluster-a.lock").write_text(str(os.getpid()))
+    assert FileLocks(tmp_path).holder("cluster-a") is None
+    with FileLocks(tmp_path).hold("cluster-a"):
+        assert FileLocks(tmp_path).holder("cluster-a") == os.getpid()
 
 
 def test_the_error_names_the_process_that_holds_the_lock(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """The parsers that hsmctl has of its own, each with what must hold for any input.
 
-A parser returns a result or raises the error that its callers expect. The tests and `scripts/fuzz` share this table.
+A parser returns a result or raises the error that its callers expect. The tests and the fuzzer share this table.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ VERSION = 1
 
 
 class FileHolds:
-    """Implements Holds with files."""
+    """The holds of this machine."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -55,11 +55,11 @@ class InitializationStore:
             hint = f"repair it, or delete it and begin again: hsmctl cluster init csr {cluster_id}"
             raise Conflict(f"{path} cannot be read", "the file is damaged", hint) from error
 
-    def save(self, ceremony: Initialization) -> None:
+    def save(self, initialization: Initialization) -> None:
         """Store the progress durably."""
-        at = ceremony.submitted_at
-        kept = {"v": VERSION, **asdict(ceremony), "submitted_at": None if at is None else at.isoformat()}
-        self.keep(ceremony.cluster_id, {"ceremony.json": json.dumps(kept, indent=2) + "\n"})
+        at = initialization.submitted_at
+        kept = {"v": VERSION, **asdict(initialization), "submitted_at": None if at is None else at.isoformat()}
+        self.keep(initialization.cluster_id, {"ceremony.json": json.dumps(kept, indent=2) + "\n"})
 
     def keep(self, cluster_id: str, documents: Mapping[str, str]) -> None:
         """Store documents by name."""

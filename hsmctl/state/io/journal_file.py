@@ -35,7 +35,7 @@ _Line = bytes
 
 
 class FileJournal:
-    """Implements Journal with one file."""
+    """The journal of this machine."""
 
     def __init__(self, path: Path, clock: Clock) -> None:
         self.path = path

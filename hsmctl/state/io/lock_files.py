@@ -14,7 +14,7 @@ from hsmctl.base.private_files import private_folder
 
 
 class FileLocks:
-    """Implements Locks with the files of a folder."""
+    """The locks of this machine, as the files of a folder."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -47,11 +47,12 @@ class FileLocks:
     def holder(self, name: str) -> int | None:
         """The id of the process that holds the lock, or None."""
         try:
-            pid = int(self._path(name).read_text())
-            os.kill(pid, 0)
+            with self._path(name).open() as file:
+                pid = int(file.read())
+                os.kill(pid, 0)
+                return pid if _is_locked(file.fileno()) else None  # another program can have got a killed holder's id
         except (OSError, ValueError):
             return None
-        return pid
 
     def holder_elsewhere(self, name: str) -> str:  # noqa: ARG002 - the interface
         """Empty: other machines do not use these files."""
@@ -66,6 +67,14 @@ class FileLocks:
 
 def _not_locked(path: Path, error: OSError) -> Conflict:
     return Conflict(f"{path} cannot be locked", str(error.strerror), "hsmctl doctor")
+
+
+def _is_locked(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    return False
 
 
 def _take(descriptor: int, name: str) -> None:

@@ -68,7 +68,7 @@ _CHECK_SECONDS = 300.0
 
 
 class S3Bucket:
-    """Implements Bucket; writes only to a private bucket with a KMS key."""
+    """The bucket in S3; writes only to a private bucket with a KMS key."""
 
     def __init__(self, url: StateUrl, client: Callable[[], Any], clock: Clock) -> None:
         self._url = url
