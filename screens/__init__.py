@@ -44,11 +44,11 @@ def run(
 
     encoding = (sys.stdout.encoding or "").lower()
     ascii_only = "utf" not in encoding or os.environ.get("TERM") in ("linux", "vt100", "vt220")
-    places = _places(connection, elsewhere, contexts, regions)
+    opened = _opened(connection, elsewhere, contexts, regions)
     app = _app(
-        places, ui, default_theme(Console().color_system), elsewhere, forms, ascii_only=ascii_only, handles_signals=True
+        opened, ui, default_theme(Console().color_system), elsewhere, forms, ascii_only=ascii_only, handles_signals=True
     )
-    for connection in places.connections:
+    for connection in opened.connections:
         connection.ask = password_asker(app)
     app.run()
     drop_pending_output()
@@ -80,13 +80,13 @@ def screenshot(
     from hsmctl.screens.picture import draw_screen
     from hsmctl.screens.widgets.theme import DARK
 
-    places = _places(connection, elsewhere, contexts, regions)
-    return asyncio.run(draw_screen(_app(places, ui, DARK.name, forms=forms), line, size, keys))
+    opened = _opened(connection, elsewhere, contexts, regions)
+    return asyncio.run(draw_screen(_app(opened, ui, DARK.name, forms=forms), line, size, keys))
 
 
 def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
     """Return the settings that `run` would refuse, by their keys in the configuration file."""
-    from hsmctl.screens.places.custom_keys import checked_keys
+    from hsmctl.screens.views.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme
 
     from hsmctl.base.errors import UsageError
@@ -101,10 +101,10 @@ def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
         yield "ui.keys", error
 
 
-def _places(
+def _opened(
     connection: Connection, elsewhere: OtherContexts | None, contexts: Sequence[str], regions: Sequence[str]
 ) -> OpenedContexts:
-    """Open the services of the current context, or of all contexts and regions asked for."""
+    """Open the current context, or all contexts and regions asked for."""
     from hsmctl.screens.state.session_group import OpenedContexts, open_contexts
 
     if elsewhere is None or not (contexts or regions):
@@ -113,7 +113,7 @@ def _places(
 
 
 def _app(
-    places: OpenedContexts,
+    opened: OpenedContexts,
     ui: Ui,
     theme: str,
     elsewhere: OtherContexts | None = None,
@@ -124,11 +124,11 @@ def _app(
 ) -> HsmctlApp:
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.places.custom_keys import checked_keys
+    from hsmctl.screens.views.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme as checked_theme
 
     chosen = checked_theme(ui.theme) or theme
-    first, *others = places.connections
+    first, *others = opened.connections
     return HsmctlApp(
         first,
         theme=chosen,
@@ -138,7 +138,7 @@ def _app(
         keymap=checked_keys(ui.keys),
         handles_signals=handles_signals,
         others=others,
-        closed=places.closed,
+        closed=opened.closed,
     )
 
 

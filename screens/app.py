@@ -10,10 +10,6 @@ from dataclasses import replace
 from signal import SIGHUP
 from typing import TYPE_CHECKING, ClassVar, cast
 
-from hsmctl.screens.places.fleet import FleetScreen
-from hsmctl.screens.places.overall_place import OverallScreen
-from hsmctl.screens.places.place import Location, PlaceScreen
-from hsmctl.screens.places.registry import commands_by_screen, screen_class
 from hsmctl.screens.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals, terminal_is_gone
 from hsmctl.screens.state.background_threads import start
@@ -22,9 +18,13 @@ from hsmctl.screens.state.command_forms import CommandForms
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import UnopenedContext
+from hsmctl.screens.views.base_screen import BaseScreen, Location
+from hsmctl.screens.views.fleet import FleetScreen
+from hsmctl.screens.views.overall_screen import OverallScreen
+from hsmctl.screens.views.registry import commands_by_screen, screen_class
 from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.glyph import AsciiFilter
-from hsmctl.screens.widgets.theme import DARK, PLACE_CSS, THEMES, WINDOW_CSS, row_cursor
+from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS, THEMES, WINDOW_CSS, row_cursor
 from textual import on
 from textual.command import Provider
 from textual.filter import LineFilter
@@ -88,14 +88,14 @@ class HsmctlApp(SessionApp):
         self._last: Location | None = None
 
     @property
-    def place(self) -> PlaceScreen:
+    def current_screen(self) -> BaseScreen:
         """The current screen, or the one below the open windows."""
-        return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, PlaceScreen))
+        return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
 
     @property
-    def survey(self) -> ContextSession:
+    def session(self) -> ContextSession:
         """The context and region of the current screen; on the fleet screen, those of the selected cluster."""
-        return self.place.survey if self.is_running and self.screen_stack else self.several.surveys[0]
+        return self.current_screen.session if self.is_running and self.screen_stack else self.sessions.members[0]
 
     @property
     def bug(self) -> BaseException | None:
@@ -115,7 +115,7 @@ class HsmctlApp(SessionApp):
 
     def get_default_screen(self) -> Screen[None]:
         """Return the fleet screen, which is always at the bottom of the stack."""
-        return FleetScreen(self.several)
+        return FleetScreen(self.sessions)
 
     def get_css_variables(self) -> dict[str, str]:
         """Return the theme's colours and those derived from them; none before Textual knows the theme."""
@@ -148,7 +148,7 @@ class HsmctlApp(SessionApp):
         """
         if not self.is_headless:
             await asyncio.sleep(_FRAME_WRITTEN)
-        self.stylesheet.read_all([PLACE_CSS, WINDOW_CSS])
+        self.stylesheet.read_all([SCREEN_CSS, WINDOW_CSS])
         fleet = cast("FleetScreen", self.screen_stack[0])
         self.stylesheet.update(fleet)
         await fleet.add_panes()
@@ -165,23 +165,26 @@ class HsmctlApp(SessionApp):
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Tell Textual whether an app command may run on the current screen; Textual's own actions always may."""
-        place, name = self.screen if self.screen_stack else None, command_of_action(action, parameters)
-        if not isinstance(place, PlaceScreen):
+        screen, name = self.screen if self.screen_stack else None, command_of_action(action, parameters)
+        if not isinstance(screen, BaseScreen):
             return True
-        return all(command.runs(place) for command in place.commands if command.of_app and command.name == name)
+        return all(command.runs(screen) for command in screen.commands if command.of_app and command.name == name)
 
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
         """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
         self._visit(Location(noun, cluster, item or None))
         if item:
-            self.place.table.select_when_listed(item)
+            self.current_screen.table.select_when_listed(item)
 
     def go_up(self, depth: int) -> None:
         """Show the screen that the first `depth` names of the current path lead to, and close those below it."""
-        here = self.place
+        here = self.current_screen
         if 0 < depth < len(here.path):
             last = here.location
-            while self.screen is not self.place or self.place.path not in (here.path[:1], here.path[:depth]):
+            while self.screen is not self.current_screen or self.current_screen.path not in (
+                here.path[:1],
+                here.path[:depth],
+            ):
                 self.pop_screen()
             self.go("fleet" if depth == 1 else "cluster", here.cluster)
             self._last = last
@@ -194,45 +197,45 @@ class HsmctlApp(SessionApp):
             self._visit(self._last)
 
     def _visit(self, where: Location) -> None:
-        place = self._create(where)
-        if place is None:
+        wanted = self._create(where)
+        if wanted is None:
             return
-        if not place.is_same(self.place):
-            self._last = self.place.location
-        if any(place.is_same(screen) for screen in self.screen_stack):
-            while not place.is_same(self.screen):
+        if not wanted.is_same(self.current_screen):
+            self._last = self.current_screen.location
+        if any(wanted.is_same(screen) for screen in self.screen_stack):
+            while not wanted.is_same(self.screen):
                 self.pop_screen()
         else:
-            place.noun = where.noun
-            place.table.select_when_listed(where.item)
-            self.push_screen(place)
+            wanted.noun = where.noun
+            wanted.table.select_when_listed(where.item)
+            self.push_screen(wanted)
 
-    def _create(self, where: Location) -> PlaceScreen | None:
+    def _create(self, where: Location) -> BaseScreen | None:
         """Return the screen; None if it needs a cluster and there is none."""
-        from hsmctl.screens.places.cluster_place import ClusterPlaceScreen
+        from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 
         noun, cluster, item = where
-        whose = (self.several.of(cluster) if cluster else None) or self.survey
+        whose = (self.sessions.of(cluster) if cluster else None) or self.session
         kind = screen_class(noun, by_coverage=whose.by_coverage)
-        make: Callable[..., PlaceScreen] = kind
-        if not issubclass(kind, ClusterPlaceScreen):
-            return make(self.several if issubclass(kind, OverallScreen) else whose)
+        make: Callable[..., BaseScreen] = kind
+        if not issubclass(kind, ClusterBaseScreen):
+            return make(self.sessions if issubclass(kind, OverallScreen) else whose)
         if cluster is None:
             self.notify(f"which cluster? :{noun} NAME", severity="warning", markup=False)
             return None
         return make(whose, cluster, item or "") if noun == "hsm" else make(whose, cluster)
 
     def show_fleet(self) -> None:
-        """Show the clusters of `several`, which has changed."""
+        """Show the clusters of `sessions`, which has changed."""
         self._last = None
         if isinstance(self.screen, FleetScreen):
-            self.screen.move(self.several)
+            self.screen.move(self.sessions)
 
-    @on(PlaceScreen.FormOpened)
-    def _form_opened(self, event: PlaceScreen.FormOpened) -> None:
-        from hsmctl.screens.places.command_form import open_form
+    @on(BaseScreen.FormOpened)
+    def _form_opened(self, event: BaseScreen.FormOpened) -> None:
+        from hsmctl.screens.views.command_form import open_form
 
-        open_form(event.place, event.window, event.command, event.arguments)
+        open_form(event.screen, event.window, event.command, event.arguments)
 
     def action_theme(self, name: str = "") -> None:
         """Set the theme, or offer a choice."""
@@ -248,7 +251,7 @@ class HsmctlApp(SessionApp):
 
     async def action_quit(self) -> None:
         """Quit; ask first if changes are still running."""
-        runs = [run for survey in self.several.surveys for run in survey.estate.runs if run.running]
+        runs = [run for session in self.sessions.members for run in session.fleet.runs if run.running]
         if not (runs or self.background_commands.titles):
             self.exit()
             return
@@ -260,5 +263,5 @@ class HsmctlApp(SessionApp):
 
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""
-        if isinstance(self.screen, PlaceScreen):
+        if isinstance(self.screen, BaseScreen):
             self.screen.update_header()

@@ -6,9 +6,9 @@ import logging
 from collections.abc import Sequence
 
 from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.places.export import svg
-from hsmctl.screens.places.place import PlaceScreen
-from hsmctl.screens.places.unavailable_command import find_command
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.export import svg
+from hsmctl.screens.views.unavailable_command import find_command
 from textual.pilot import Pilot
 
 from hsmctl.base.errors import UsageError
@@ -36,12 +36,12 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
 
 
 async def _open(app: HsmctlApp, line: str) -> None:
-    place = app.screen
+    screen = app.screen
     name, _, argument = line.partition(" ")
-    command = find_command(name, place.available_commands()) if isinstance(place, PlaceScreen) else None
-    if command is None or not isinstance(place, PlaceScreen):
+    command = find_command(name, screen.available_commands()) if isinstance(screen, BaseScreen) else None
+    if command is None or not isinstance(screen, BaseScreen):
         raise UsageError(f"screen {name}", "it does not exist", "hsmctl ui, then ? lists the screens")
-    await place.perform(command, argument.strip())
+    await screen.perform(command, argument.strip())
 
 
 async def _settled(app: HsmctlApp, pilot: Pilot[None]) -> None:

@@ -64,10 +64,10 @@ class SessionApp(App[None]):
         super().__init__()
         self._memory = PreferencesFile(connections[0].settings.state_folder / "ui.json")
         self.remembered = self._memory.load()
-        self.changed: Signal[FleetState] = Signal(self, "estate")
+        self.changed: Signal[FleetState] = Signal(self, "fleet")
         self.elsewhere: OtherContexts = elsewhere or NoOtherContexts()
         self.forms: CommandForms = forms or NoCommandForms()
-        self.several = SessionGroup([ContextSession(each, self.changed.publish) for each in connections], closed)
+        self.sessions = SessionGroup([ContextSession(each, self.changed.publish) for each in connections], closed)
         self._keys = dict(keymap or {})
         self.approval_file = ""
         """The file of the last quorum approval that was requested or signed here."""
@@ -78,7 +78,7 @@ class SessionApp(App[None]):
         self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
 
     @property
-    def survey(self) -> ContextSession:
+    def session(self) -> ContextSession:
         """The context and region of the current screen."""
         raise NotImplementedError
 
@@ -95,17 +95,17 @@ class SessionApp(App[None]):
         raise NotImplementedError
 
     def show_fleet(self) -> None:
-        """Show the clusters of `several`, which has changed."""
+        """Show the clusters of `sessions`, which has changed."""
         raise NotImplementedError
 
     @property
     def usual_interval(self) -> float:
         """The saved refresh interval of the context, or the default."""
-        return self.remembered.every.get(self.several.surveys[0].connection.context.name, self._default_interval)
+        return self.remembered.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
 
     @property
     def _default_interval(self) -> float:
-        return LAB_EVERY if all(survey.lab for survey in self.several.surveys) else AWS_EVERY
+        return LAB_EVERY if all(session.lab for session in self.sessions.members) else AWS_EVERY
 
     async def on_event(self, event: Event) -> None:
         """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
@@ -147,14 +147,14 @@ class SessionApp(App[None]):
 
     def look_anew(self) -> None:
         """Read everything again, on all screens, because something was changed."""
-        for survey in self.several.surveys:
-            survey.outdate()
+        for session in self.sessions.members:
+            session.outdate()
         self.look()
 
     def check(self, cluster: Cluster) -> None:
         """Compare a cluster's replicas in the background."""
-        survey = self.several.of(cluster) or self.survey
-        self._start(partial(survey.check, cluster), "check")
+        session = self.sessions.of(cluster) or self.session
+        self._start(partial(session.check, cluster), "check")
 
     def remember(self, remembered: Preferences) -> None:
         """Save these preferences."""
@@ -179,7 +179,7 @@ class SessionApp(App[None]):
             self.notify(why, severity="warning", markup=False)
             return
         self.refresh_every(seconds)
-        context = self.several.surveys[0].connection.context.name
+        context = self.sessions.members[0].connection.context.name
         self.remember(replace(self.remembered, every={**self.remembered.every, context: seconds}))
 
     def action_pause(self) -> None:
@@ -189,17 +189,17 @@ class SessionApp(App[None]):
     def action_arm(self, reason: str = "") -> None:
         """Allow changes for ten minutes."""
         try:
-            self.survey.arming.arm(reason)
+            self.session.arming.arm(reason)
         except HsmctlError as error:
             self.notify(f"{error}: {error.hint}", severity="error", markup=False)
             return
-        where = f" in {context_name(self.survey)}" if self.several.many else ""
+        where = f" in {context_name(self.session)}" if self.sessions.many else ""
         self.notify(f"changes{where} are allowed for 10 minutes; :disarm ends this", markup=False)
         self.update_header()
 
     def action_disarm(self) -> None:
         """Forbid changes again."""
-        self.survey.arming.disarm()
+        self.session.arming.disarm()
         self.update_header()
 
     def action_context(self, names: str = "") -> None:
@@ -213,15 +213,15 @@ class SessionApp(App[None]):
     def action_region(self, names: str = "") -> None:
         """Switch to these regions of the current context; without a name, show the current one."""
         if names:
-            here = self.survey.connection.context.name or None
+            here = self.session.connection.context.name or None
             self.run_worker(self._switch((here,), _split(names)), group="move", exclusive=True)
         else:
-            words = f"current region: {self.survey.estate.region}; to switch, type :region NAME, or A,B, or {ALL}"
+            words = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
             self.notify(words, markup=False)
 
     async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
         """Close all screens and show the fleet of other contexts or regions, where `:arm` allows changes."""
-        here = self.survey.connection
+        here = self.session.connection
         try:
             found = await call(lambda: open_contexts(self.elsewhere, contexts, regions))
         except HsmctlError as error:
@@ -231,7 +231,7 @@ class SessionApp(App[None]):
             connection.ask = here.ask
         while len(self.screen_stack) > 1:
             await self.pop_screen()
-        self.several = open_sessions(found, self.changed.publish)
+        self.sessions = open_sessions(found, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)
         self.look()
@@ -244,13 +244,13 @@ class SessionApp(App[None]):
         self.notify("stopped waiting; press r to refresh")
 
     async def _look(self, *, afresh: bool) -> None:
-        await asyncio.gather(*(self._look_at(survey, afresh=afresh) for survey in self.several.surveys))
+        await asyncio.gather(*(self._look_at(session, afresh=afresh) for session in self.sessions.members))
 
-    async def _look_at(self, survey: ContextSession, *, afresh: bool) -> None:
-        await survey.look()
-        for cluster in survey.due_checks():
+    async def _look_at(self, session: ContextSession, *, afresh: bool) -> None:
+        await session.look()
+        for cluster in session.due_checks():
             self.check(cluster)
-        await asyncio.gather(survey.refresh_status(afresh=afresh), survey.read_unfinished())
+        await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())
 
 
 def _split(names: str) -> tuple[str, ...]:

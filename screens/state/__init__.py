@@ -1,1 +1,1 @@
-"""Values that places show, and the work that fetches them."""
+"""Values that screens show, and the work that fetches them."""

@@ -42,6 +42,6 @@ class BackgroundCommands:
             late = "the plan was ready too late and nothing was changed; open the form again"
             app.notify(late if answer.plan else "\n".join(answer.lines), title=title, markup=False, timeout=30)
         finally:
-            place = self.titles.index(title)
-            self.titles = self.titles[:place] + self.titles[place + 1 :]
+            index = self.titles.index(title)
+            self.titles = self.titles[:index] + self.titles[index + 1 :]
         self._refresh()

@@ -127,7 +127,7 @@ def _findings(report: Report, different: Sequence[ComparedKey]) -> Iterator[Prob
 
 def _difference(cell: Cell, rows: list[ComparedKey], names: list[str]) -> Problem:
     """Describe a difference with the HSM first, as in `hsm-b lacks key db-kek`."""
-    replicas = sorted({names[place] for row in rows for place, seen in enumerate(row.cells) if seen is cell})
+    replicas = sorted({names[index] for row in rows for index, seen in enumerate(row.cells) if seen is cell})
     one, many = _WORDS[cell]
     keys = listed([str(row.identity) for row in rows], 2)
     does, noun = one if len(replicas) == 1 else many, "key" if len(rows) == 1 else "keys"
@@ -161,15 +161,15 @@ def _why(error: HsmctlError) -> str:
 
 def _reasons(report: Report, different: Sequence[ComparedKey]) -> Iterator[tuple[str, str]]:
     """Yield what is wrong with each replica."""
-    for place, reading in enumerate(report.readings):
+    for index, reading in enumerate(report.readings):
         name = reading.replica.name
         if isinstance(reading.outcome, Failed):
             yield name, reading.replica.absent or _why(reading.outcome.error)
             continue
         keys: dict[Cell, list[str]] = {}
         for row in different:
-            if row.cells[place] in _SHORT:
-                keys.setdefault(row.cells[place], []).append(str(row.identity))
+            if row.cells[index] in _SHORT:
+                keys.setdefault(row.cells[index], []).append(str(row.identity))
         if keys:
             yield name, " · ".join(f"{_SHORT[cell]} {_few(names)}" for cell, names in keys.items())
 

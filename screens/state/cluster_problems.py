@@ -44,14 +44,14 @@ _SHOWN = (StatusTopic.STATE, StatusTopic.HOLD)
 """Topics that the current data shows better than the last status."""
 
 
-def all_problems(estate: FleetState) -> tuple[Problem, ...]:
+def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
     """Return all problems, worst first."""
-    found = [problem for cluster in estate.clusters or () for problem in problems_of(cluster, estate)]
-    errors = filter(None, (estate.error, estate.holds_error, None if estate.error else estate.status_error))
+    found = [problem for cluster in fleet.clusters or () for problem in problems_of(cluster, fleet)]
+    errors = filter(None, (fleet.error, fleet.holds_error, None if fleet.error else fleet.status_error))
     found += (Problem(mark=Mark.UNREADABLE, brief="", text=str(error), error=error) for error in errors)
-    found += estate.unread
-    named = named_by(estate.statuses.values())
-    found += (each for each in estate.unfinished if each.about not in named)
+    found += fleet.unread
+    named = named_by(fleet.statuses.values())
+    found += (each for each in fleet.unfinished if each.about not in named)
     return tuple(sorted(found, key=lambda problem: rank(problem.mark)))
 
 
@@ -71,13 +71,13 @@ def of_unfinished(statuses: Sequence[ClusterStatus], work: Sequence[UnfinishedWo
     )
 
 
-def problems_of(cluster: Cluster, estate: FleetState) -> tuple[Problem, ...]:
+def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
     """Return the problems of one cluster, worst first, each only once."""
     found = [
         *_of_cluster(cluster),
-        *_of_check(cluster, estate.check(cluster)),
-        *_of_hold(cluster, estate),
-        *_of_standing(cluster, estate),
+        *_of_check(cluster, fleet.check(cluster)),
+        *_of_hold(cluster, fleet),
+        *_of_standing(cluster, fleet),
     ]
     known: dict[str, Problem] = {}
     for problem in found:
@@ -85,13 +85,13 @@ def problems_of(cluster: Cluster, estate: FleetState) -> tuple[Problem, ...]:
     return tuple(sorted(known.values(), key=lambda problem: rank(problem.mark)))
 
 
-def cluster_mark(cluster: Cluster, estate: FleetState) -> Mark:
+def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: its worst problem, or how well its state is known. None is good too soon."""
-    if found := problems_of(cluster, estate):
+    if found := problems_of(cluster, fleet):
         return found[0].mark
-    mark = check_mark(estate.check(cluster))
-    known = cluster.cluster_id in estate.statuses or rank(mark) < rank(Mark.PENDING)
-    return mark if known else Mark.UNPROVEN if estate.status_error else Mark.PENDING
+    mark = check_mark(fleet.check(cluster))
+    known = cluster.cluster_id in fleet.statuses or rank(mark) < rank(Mark.PENDING)
+    return mark if known else Mark.UNPROVEN if fleet.status_error else Mark.PENDING
 
 
 def check_mark(check: SyncCheck) -> Mark:
@@ -111,21 +111,21 @@ def finding_mark(finding: StatusFinding) -> Mark:
     return SEVERITY_MARKS.get(finding.severity) or GRADES[finding.grade or Grade.REPORTED]
 
 
-def hsm_mark(hsm: Hsm, cluster: Cluster, estate: FleetState) -> Mark:
+def hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of an HSM: the worst of its state, its health, and what its keys showed."""
     if hsm.state is not HsmState.ACTIVE:
         return Mark.BAD if hsm.state is HsmState.DEGRADED else Mark.PENDING
-    told = estate.statuses.get(cluster.cluster_id)
+    told = fleet.statuses.get(cluster.cluster_id)
     if told is None:
-        marks = [Mark.UNPROVEN if estate.status_error else Mark.PENDING]
+        marks = [Mark.UNPROVEN if fleet.status_error else Mark.PENDING]
     else:
         marks = [SEVERITY_MARKS[each.severity] for each in told.problems if each.about == hsm.hsm_id]
-    return min([replica_mark(hsm.hsm_id, estate.check(cluster)), *marks], key=rank)
+    return min([replica_mark(hsm.hsm_id, fleet.check(cluster)), *marks], key=rank)
 
 
-def worst_hsms_first(cluster: Cluster, estate: FleetState) -> list[Hsm]:
+def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
     """Return the cluster's HSMs: those with problems first, then by zone."""
-    return sorted(cluster.hsms, key=lambda hsm: (rank(hsm_mark(hsm, cluster, estate)), hsm.zone, hsm.hsm_id))
+    return sorted(cluster.hsms, key=lambda hsm: (rank(hsm_mark(hsm, cluster, fleet)), hsm.zone, hsm.hsm_id))
 
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
@@ -156,12 +156,12 @@ def _of_finding(finding: StatusFinding, text: str, cluster: Cluster) -> Problem:
     return Problem(mark=mark, brief=finding.brief, text=text, noun=noun, fix=fix, hsms=hsms, cluster=cluster)
 
 
-def _of_standing(cluster: Cluster, estate: FleetState) -> Iterator[Problem]:
+def _of_standing(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
     """Problems from the other sources, except those that DescribeClusters or the check shows better."""
-    told = estate.statuses.get(cluster.cluster_id)
+    told = fleet.statuses.get(cluster.cluster_id)
     newer = {*of_hsms(told.cluster), *of_hsms(cluster)} if told else set()
     found = told.problems if told else ()
-    better = _seen_better(estate.check(cluster), found)
+    better = _seen_better(fleet.check(cluster), found)
     shown = [each for each in found if not (each.topic in _SHOWN or each in newer or each.about in better)]
     for each, says in _together(shown):
         yield _of_finding(each, says, cluster)
@@ -191,8 +191,8 @@ def _seen_better(check: SyncCheck, found: Sequence[StatusFinding]) -> Collection
     return (_LAST_CHECK, _KEY_COUNT) if whole and judged and judged.problems else (_LAST_CHECK,)
 
 
-def _of_hold(cluster: Cluster, estate: FleetState) -> Iterator[Problem]:
-    hold = estate.holds.get(cluster.cluster_id)
+def _of_hold(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
+    hold = fleet.holds.get(cluster.cluster_id)
     if hold is not None:
         text = f"on hold by {hold.set_by}, nothing can be deleted: {hold.reason}"
         yield Problem(

@@ -57,7 +57,7 @@ class Situation(Protocol):
         ...
 
     @property
-    def survey(self) -> ContextSession:
+    def session(self) -> ContextSession:
         """The context and region."""
         ...
 
@@ -67,40 +67,40 @@ def always(_: Situation) -> bool:
     return True
 
 
-def has_readable_keys(place: Situation) -> bool:
+def has_readable_keys(screen: Situation) -> bool:
     """Whether the screen's cluster is in a state in which its keys can be checked."""
     from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 
-    return place.cluster is not None and place.cluster.state in RUNNING_STATES
+    return screen.cluster is not None and screen.cluster.state in RUNNING_STATES
 
 
-def about_cluster(place: Situation) -> bool:
+def about_cluster(screen: Situation) -> bool:
     """Whether the screen is about a cluster."""
-    return place.cluster is not None
+    return screen.cluster is not None
 
 
-def needs_initialization(place: Situation) -> bool:
+def needs_initialization(screen: Situation) -> bool:
     """Whether the screen's cluster still has to be initialized or activated."""
     from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES
 
-    return place.cluster is not None and place.cluster.state in NOT_ACTIVATED_STATES
+    return screen.cluster is not None and screen.cluster.state in NOT_ACTIVATED_STATES
 
 
-def in_lab(place: Situation) -> bool:
+def in_lab(screen: Situation) -> bool:
     """Whether this is the lab."""
-    return place.survey.lab
+    return screen.session.lab
 
 
-def has_client_host(place: Situation) -> bool:
+def has_client_host(screen: Situation) -> bool:
     """Whether the context has a client host that SSH reaches."""
-    return any(entry.host for entry in place.survey.connection.context.clients)
+    return any(entry.host for entry in screen.session.connection.context.clients)
 
 
-def accepts_hsm_changes(place: Situation) -> bool:
+def accepts_hsm_changes(screen: Situation) -> bool:
     """Whether HSMs can be added to and deleted from the screen's cluster."""
     from hsmctl.aws.cluster import ClusterState
 
-    return place.cluster is not None and place.cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)
+    return screen.cluster is not None and screen.cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)
 
 
 class UiCommand(NamedTuple):
@@ -129,9 +129,9 @@ class UiCommand(NamedTuple):
     at_once: bool = False
     """Whether the form is skipped if the screen knows all that is required."""
 
-    def runs(self, place: Situation) -> bool:
+    def runs(self, screen: Situation) -> bool:
         """Return whether the command can be used on this screen now."""
-        return self.available(place) and (not self.changes or place.survey.arming.armed)
+        return self.available(screen) and (not self.changes or screen.session.arming.armed)
 
     def action(self, argument: str = "") -> str:
         """Return the Textual action that carries it out."""

@@ -1,4 +1,4 @@
-"""Read data from the services of one context and region, on threads, and apply changes there.
+"""Read data from one context and region, on threads, and apply changes there.
 
 Results are published to the screens. Old data stays until new data arrives. This runs on the event loop and touches no
 widget.
@@ -50,13 +50,13 @@ CHECK_EVERY = timedelta(seconds=60)
 
 
 class ContextSession:
-    """The data, services and arming of one context and region."""
+    """The data, connection and arming of one context and region."""
 
     def __init__(self, connection: Connection, publish: Callable[[FleetState], None]) -> None:
         self.connection = connection
         self.arming = Arming(connection)
         context = connection.context
-        self.estate = FleetState(account=context.account_id or "", region=context.region or "")
+        self.fleet = FleetState(account=context.account_id or "", region=context.region or "")
         self._publish = publish
         self.epoch = 0
         """Counts the moments at which everything read before became outdated."""
@@ -72,9 +72,9 @@ class ContextSession:
 
     async def look(self) -> None:
         """Read the clusters from AWS and the holds from this machine."""
-        if self.estate.reading:
+        if self.fleet.reading:
             return
-        self._know(self.estate._replace(reading=True))
+        self._know(self.fleet._replace(reading=True))
         try:
             epoch = None
             while epoch != self.epoch:
@@ -83,7 +83,7 @@ class ContextSession:
                 await self.read_holds()
                 await self._notice_changes()
         finally:
-            self._know(self.estate._replace(reading=False))
+            self._know(self.fleet._replace(reading=False))
 
     def outdate(self) -> None:
         """Have everything read again, including what is being read now."""
@@ -97,27 +97,27 @@ class ContextSession:
         from hsmctl.screens.state.outside_changes import read_circumstances
 
         with suppress(HsmctlError):  # then everything is still read again at its interval
-            now = await call(partial(read_circumstances, self.connection, self.estate.clusters or (), lab=self.lab))
+            now = await call(partial(read_circumstances, self.connection, self.fleet.clusters or (), lab=self.lab))
             if self._circumstances and now.outdate(self._circumstances):
                 self.outdate()
             self._circumstances = now
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
-        now, then = self.connection.clock.now(), self.estate.status_read_at
-        old = then is None or now - then >= self.interval(STATUS_EVERY) or self.estate.statuses.keys() != self._known()
-        if self._reading_status or not (old or afresh or self._outdated("status")) or not self.estate.clusters:
+        now, then = self.connection.clock.now(), self.fleet.status_read_at
+        old = then is None or now - then >= self.interval(STATUS_EVERY) or self.fleet.statuses.keys() != self._known()
+        if self._reading_status or not (old or afresh or self._outdated("status")) or not self.fleet.clusters:
             return
         self._reading_status, self._read_in["status"] = True, self.epoch
         try:
             found = await call(partial(_read_status, self.connection, lab=self.lab), seconds=STATUS_SECONDS + 10.0)
             statuses = {each.cluster.cluster_id: each for each in found}
-            self._know(self.estate._replace(statuses=statuses, status_error=None))
+            self._know(self.fleet._replace(statuses=statuses, status_error=None))
         except HsmctlError as error:
-            self._know(self.estate._replace(status_error=error))
+            self._know(self.fleet._replace(status_error=error))
         finally:
             self._reading_status = False
-            self._know(self.estate._replace(status_read_at=now))
+            self._know(self.fleet._replace(status_read_at=now))
         if self._outdated("status"):
             await self.refresh_status()
 
@@ -130,12 +130,12 @@ class ContextSession:
         self._reading_unfinished, epoch = True, None
         try:
             while epoch != self.epoch:
-                epoch, statuses = self.epoch, tuple(self.estate.statuses.values())
+                epoch, statuses = self.epoch, tuple(self.fleet.statuses.values())
                 work = await call(lambda: _unfinished(self.connection), seconds=STATUS_SECONDS + 10.0)
-                if (found := of_unfinished(statuses, work)) != self.estate.unfinished:
-                    self._know(self.estate._replace(unfinished=found))
+                if (found := of_unfinished(statuses, work)) != self.fleet.unfinished:
+                    self._know(self.fleet._replace(unfinished=found))
         except HsmctlError as error:
-            self._know(self.estate._replace(status_error=error))
+            self._know(self.fleet._replace(status_error=error))
         finally:
             self._reading_unfinished = False
 
@@ -143,23 +143,23 @@ class ContextSession:
         return self._read_in.get(what) != self.epoch
 
     def _known(self) -> set[str]:
-        return {cluster.cluster_id for cluster in self.estate.clusters or ()}
+        return {cluster.cluster_id for cluster in self.fleet.clusters or ()}
 
     async def _read_clusters(self) -> None:
         try:
             account, region, clusters = await call(self._describe)
-            known = self.estate._replace(account=account, region=region, clusters=clusters, error=None)
+            known = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
             self._know(known._replace(read_at=self.connection.clock.now()))
         except HsmctlError as error:
-            self._know(self.estate._replace(error=error))
+            self._know(self.fleet._replace(error=error))
 
     async def read_holds(self) -> None:
         """Read the holds on clusters from this machine."""
         try:
             found = await call(lambda: self.connection.holds.all())
-            self._know(self.estate._replace(holds={hold.cluster_id: hold for hold in found}, holds_error=None))
+            self._know(self.fleet._replace(holds={hold.cluster_id: hold for hold in found}, holds_error=None))
         except HsmctlError as error:
-            self._know(self.estate._replace(holds_error=error))
+            self._know(self.fleet._replace(holds_error=error))
 
     @property
     def by_coverage(self) -> bool:
@@ -172,7 +172,7 @@ class ContextSession:
 
     async def check(self, cluster: Cluster) -> None:
         """Compare the cluster's replicas, or check what it reports; results are published as they arrive."""
-        check = self.estate.check(cluster)
+        check = self.fleet.check(cluster)
         if check.running:
             return
         check, self._read_in[cluster.cluster_id] = replace(check, running=True), self.epoch
@@ -189,7 +189,7 @@ class ContextSession:
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
         if self.lab and self._outdated(cluster.cluster_id):
-            await self.check(self.estate.cluster(cluster.cluster_id) or cluster)
+            await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
     async def _checked(self, cluster: Cluster, check: SyncCheck) -> AsyncIterator[SyncCheck]:
         if self.by_coverage:
@@ -226,24 +226,24 @@ class ContextSession:
 
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
-        place = len(self.estate.runs)
-        self._know(self.estate._replace(runs=(*self.estate.runs, run)))
+        index = len(self.fleet.runs)
+        self._know(self.fleet._replace(runs=(*self.fleet.runs, run)))
         try:
             async for batch in stream(events):
                 for event in batch:
                     run = with_event(run, event, clock.now())
-                self._know(self.estate._replace(runs=_put(self.estate.runs, place, run)))
+                self._know(self.fleet._replace(runs=_put(self.fleet.runs, index, run)))
         except HsmctlError as error:
             run = with_error(run, error, clock.now())
-            self._know(self.estate._replace(runs=_put(self.estate.runs, place, run)))
+            self._know(self.fleet._replace(runs=_put(self.fleet.runs, index, run)))
         finally:
-            if not any(each.running for each in self.estate.runs):
+            if not any(each.running for each in self.fleet.runs):
                 self.connection.answers.forget()
         return run
 
     def due_checks(self) -> tuple[Cluster, ...]:
         """Return the clusters to check automatically: only in the lab, and only those with an old check."""
-        return tuple(cluster for cluster in self.estate.clusters or () if self.lab and self._is_due(cluster))
+        return tuple(cluster for cluster in self.fleet.clusters or () if self.lab and self._is_due(cluster))
 
     async def backups(self, cluster: Cluster) -> tuple[Backup, ...]:
         """Read the cluster's backups, newest first.
@@ -259,7 +259,7 @@ class ContextSession:
         Raises:
             HsmctlError: no replica answered.
         """
-        judged = self.estate.check(cluster).judgement
+        judged = self.fleet.check(cluster).judgement
         replicas = sorted(self._replicas(cluster), key=lambda each: bool(judged and each.name in judged.reasons))
 
         def listed() -> Listing:
@@ -289,7 +289,7 @@ class ContextSession:
     def _is_due(self, cluster: Cluster) -> bool:
         from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 
-        check = self.estate.check(cluster)
+        check = self.fleet.check(cluster)
         if cluster.state not in RUNNING_STATES or check.running:
             return False
         if check.login_refused or self._outdated(cluster.cluster_id):
@@ -297,12 +297,12 @@ class ContextSession:
         old = check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
         return old or check.replicas != self.connection.replicas(cluster)
 
-    def _know(self, estate: FleetState) -> None:
-        self.estate = estate
-        self._publish(estate)
+    def _know(self, fleet: FleetState) -> None:
+        self.fleet = fleet
+        self._publish(fleet)
 
     def _keep(self, cluster: Cluster, check: SyncCheck) -> None:
-        self._know(self.estate._replace(checks={**self.estate.checks, cluster.cluster_id: check}))
+        self._know(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
 
 
 def _read_status(connection: Connection, *, lab: bool) -> tuple[ClusterStatus, ...]:
@@ -314,8 +314,8 @@ def _read_status(connection: Connection, *, lab: bool) -> tuple[ClusterStatus, .
     )
 
 
-def _put(runs: tuple[RunningChange, ...], place: int, run: RunningChange) -> tuple[RunningChange, ...]:
-    return (*runs[:place], run, *runs[place + 1 :])
+def _put(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:
+    return (*runs[:index], run, *runs[index + 1 :])
 
 
 def _unfinished(connection: Connection) -> tuple[UnfinishedWork, ...]:

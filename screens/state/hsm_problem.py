@@ -16,15 +16,15 @@ from hsmctl.status.rules.cluster_findings import of_hsms
 from hsmctl.status.rules.finding import StatusTopic
 
 
-def hsm_problem(cluster: Cluster, name: str, estate: FleetState) -> str:
+def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
     """Return everything that is wrong; empty if nothing is known."""
-    sources = _of_service(cluster, name), _of_keys(name, estate.check(cluster)), _of_status(cluster, name, estate)
+    sources = _of_service(cluster, name), _of_keys(name, fleet.check(cluster)), _of_status(cluster, name, fleet)
     return " · ".join(dict.fromkeys(chain.from_iterable(sources)))
 
 
-def problems_of_hsm(cluster: Cluster, name: str, estate: FleetState) -> list[Problem]:
+def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
     """Return the cluster's problems that concern this HSM, worst first."""
-    return [problem for problem in problems_of(cluster, estate) if name in problem.hsms]
+    return [problem for problem in problems_of(cluster, fleet) if name in problem.hsms]
 
 
 def _of_service(cluster: Cluster, name: str) -> Iterator[str]:
@@ -40,9 +40,9 @@ def _of_keys(name: str, check: SyncCheck) -> Iterator[str]:
         yield check.judgement.reasons[name]
 
 
-def _of_status(cluster: Cluster, name: str, estate: FleetState) -> Iterator[str]:
+def _of_status(cluster: Cluster, name: str, fleet: FleetState) -> Iterator[str]:
     """Findings of `hsmctl status`, such as an unhealthy HSM in CloudWatch."""
-    told = estate.statuses.get(cluster.cluster_id)
+    told = fleet.statuses.get(cluster.cluster_id)
     of_state = set(of_hsms(told.cluster)) if told else ()
     for each in told.problems if told else ():
         if each.topic is StatusTopic.HSM and each.about == name and each not in of_state:

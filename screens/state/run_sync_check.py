@@ -83,10 +83,10 @@ def _so_far(readings: Sequence[Reading], accused: frozenset[Accused]) -> CheckSu
     """Summarize partial results. Only differences that the check before also had are reported as differences."""
     report = compare(readings)
     names = [reading.replica.name for reading in readings]
-    twice = {(identity, place) for identity, place in accusations(report) if (identity, names[place]) in accused}
+    twice = {(identity, index) for identity, index in accusations(report) if (identity, names[index]) in accused}
     return summarize(standing(report, twice))
 
 
 def _accused(report: Report) -> frozenset[Accused]:
     names = [reading.replica.name for reading in report.readings]
-    return frozenset((identity, names[place]) for identity, place in accusations(report))
+    return frozenset((identity, names[index]) for identity, index in accusations(report))

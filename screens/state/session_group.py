@@ -1,4 +1,4 @@
-"""Several contexts and regions shown together. Each has its own services, arming and journal.
+"""Several contexts and regions shown together. Each has its own connection, arming and journal.
 
 Their data is combined. A context that cannot be read is shown as a problem and does not hide the others.
 """
@@ -36,7 +36,7 @@ class UnopenedContext(NamedTuple):
 
 
 class OpenedContexts(NamedTuple):
-    """The services of the contexts and regions asked for."""
+    """The connections to the contexts and regions asked for."""
 
     connections: tuple[Connection, ...]
     closed: tuple[UnopenedContext, ...] = ()
@@ -68,8 +68,8 @@ def _named(elsewhere: OtherContexts, context: str | None, regions: Sequence[str]
 class SessionGroup:
     """All contexts and regions shown; at least one."""
 
-    def __init__(self, surveys: Sequence[ContextSession], closed: Sequence[UnopenedContext] = ()) -> None:
-        self.surveys = tuple(surveys)
+    def __init__(self, members: Sequence[ContextSession], closed: Sequence[UnopenedContext] = ()) -> None:
+        self.members = tuple(members)
         self.closed = tuple(closed)
         self._merged: tuple[tuple[FleetState, ...], FleetState] | None = None
         self._problems: tuple[FleetState | None, tuple[Problem, ...]] = None, ()
@@ -78,19 +78,19 @@ class SessionGroup:
     @property
     def many(self) -> bool:
         """Whether there are several."""
-        return len(self.surveys) + len(self.closed) > 1
+        return len(self.members) + len(self.closed) > 1
 
     @property
     def contexts(self) -> int:
         """Number of contexts."""
-        return len({survey.connection.context.name for survey in self.surveys}) + len(self.closed)
+        return len({session.connection.context.name for session in self.members}) + len(self.closed)
 
     @property
-    def estate(self) -> FleetState:
+    def fleet(self) -> FleetState:
         """The combined data."""
         if not self.many:
-            return self.surveys[0].estate
-        known = tuple(survey.estate for survey in self.surveys)
+            return self.members[0].fleet
+        known = tuple(session.fleet for session in self.members)
         if self._merged is None or any(one is not other for one, other in zip(known, self._merged[0], strict=True)):
             self._merged = known, self._merge(known)
         return self._merged[1]
@@ -98,43 +98,43 @@ class SessionGroup:
     @property
     def problems(self) -> tuple[Problem, ...]:
         """Everything that needs attention, worst first."""
-        estate = self.estate
-        if estate.answered and self._problems[0] is not estate:
+        fleet = self.fleet
+        if fleet.answered and self._problems[0] is not fleet:
             from hsmctl.screens.state.cluster_problems import all_problems
 
-            self._problems = estate, all_problems(estate)
+            self._problems = fleet, all_problems(fleet)
         return self._problems[1]
 
     def of(self, cluster: Cluster) -> ContextSession | None:
         """Return the context that the cluster belongs to. If two show the same cluster, the first."""
-        return self._whose.get(cluster.cluster_id) if self.many and self.estate else self.surveys[0]
+        return self._whose.get(cluster.cluster_id) if self.many and self.fleet else self.members[0]
 
     def count_text(self) -> str:
         """Return how many there are and how many were read; empty if there is only one."""
         if not self.many:
             return ""
-        read = sum(survey.estate.clusters is not None and survey.estate.error is None for survey in self.surveys)
-        places = len(self.surveys) + len(self.closed)
-        return f"{places} regions" if read == places else f"{read} of {places} regions read"
+        read = sum(session.fleet.clusters is not None and session.fleet.error is None for session in self.members)
+        total = len(self.members) + len(self.closed)
+        return f"{total} regions" if read == total else f"{read} of {total} regions read"
 
     def _merge(self, known: Sequence[FleetState]) -> FleetState:
         """Combine the data. A cluster that two contexts show is included once."""
-        pairs = [(survey, cluster) for survey in self.surveys for cluster in survey.estate.clusters or ()]
-        self._whose = {cluster.cluster_id: survey for survey, cluster in reversed(pairs)}
-        clusters = tuple(cluster for survey, cluster in pairs if self._whose[cluster.cluster_id] is survey)
-        silent = not self.closed and all(estate.clusters is None for estate in known)
+        pairs = [(session, cluster) for session in self.members for cluster in session.fleet.clusters or ()]
+        self._whose = {cluster.cluster_id: session for session, cluster in reversed(pairs)}
+        clusters = tuple(cluster for session, cluster in pairs if self._whose[cluster.cluster_id] is session)
+        silent = not self.closed and all(fleet.clusters is None for fleet in known)
         return known[0]._replace(
             clusters=None if silent else clusters,
-            read_at=min(filter(None, (estate.read_at for estate in known)), default=None),
-            status_read_at=min(filter(None, (estate.status_read_at for estate in known)), default=None),
-            reading=any(estate.reading for estate in known),
+            read_at=min(filter(None, (fleet.read_at for fleet in known)), default=None),
+            status_read_at=min(filter(None, (fleet.status_read_at for fleet in known)), default=None),
+            reading=any(fleet.reading for fleet in known),
             error=None,
             status_error=None,
-            checks=_first(estate.checks for estate in known),
-            holds=_first(estate.holds for estate in known),
-            statuses=_first(estate.statuses for estate in known),
-            runs=tuple(sorted(chain.from_iterable(estate.runs for estate in known), key=lambda run: run.began)),
-            awaited=sum(not estate.answered for estate in known),
+            checks=_first(fleet.checks for fleet in known),
+            holds=_first(fleet.holds for fleet in known),
+            statuses=_first(fleet.statuses for fleet in known),
+            runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in known), key=lambda run: run.began)),
+            awaited=sum(not fleet.answered for fleet in known),
             unread=tuple(self._unread()),
             unfinished=tuple(self._unfinished().values()),
         )
@@ -144,30 +144,30 @@ class SessionGroup:
         return _first(
             {
                 each.text: each
-                if survey is self.surveys[0]
-                else replace(each, where=context_name(survey), noun="cluster")
-                for each in survey.estate.unfinished
+                if session is self.members[0]
+                else replace(each, where=context_name(session), noun="cluster")
+                for each in session.fleet.unfinished
             }
-            for survey in self.surveys
+            for session in self.members
         )
 
     def _unread(self) -> Iterable[Problem]:
-        for survey in self.surveys:
+        for session in self.members:
             for error in filter(
-                None, (survey.estate.error, None if survey.estate.error else survey.estate.status_error)
+                None, (session.fleet.error, None if session.fleet.error else session.fleet.status_error)
             ):
-                yield _problem(context_name(survey), error)
+                yield _problem(context_name(session), error)
         yield from (_problem(each.name, each.error) for each in self.closed)
 
 
-def context_name(survey: ContextSession) -> str:
+def context_name(session: ContextSession) -> str:
     """Return the name of context and region, as in `prod/eu-central-1`."""
-    context, region = survey.connection.context, survey.estate.region
+    context, region = session.connection.context, session.fleet.region
     return "/".join(part for part in (context.name, region or context.region) if part) or "AWS"
 
 
 def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None]) -> SessionGroup:
-    """Create a survey for each context and region."""
+    """Create a session for each context and region."""
     return SessionGroup([ContextSession(connection, publish) for connection in opened.connections], opened.closed)
 
 

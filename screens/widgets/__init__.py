@@ -1,1 +1,1 @@
-"""Widgets and windows that places share."""
+"""Widgets and windows that screens share."""

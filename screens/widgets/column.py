@@ -58,8 +58,8 @@ class TableColumn(NamedTuple, Generic[Item]):
 
     def head(self, line: int, height: int) -> str:
         """Return one line of a heading that is `height` lines high."""
-        place = line - height + len(self.heading)
-        return self.heading[place] if place >= 0 else ""
+        index = line - height + len(self.heading)
+        return self.heading[index] if index >= 0 else ""
 
 
 def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span]:

@@ -49,10 +49,10 @@ def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[i
     """Share the free room; columns that need little are served first, and none gets more than it needs."""
     widths = list(least)
     spare = max(0, room - sum(least))
-    hungry = sorted(range(len(least)), key=lambda place: wanted[place] - least[place])
-    for rest, place in zip(range(len(hungry), 0, -1), hungry, strict=True):
-        more = min(max(0, wanted[place] - least[place]), spare // rest)
-        widths[place] += more
+    hungry = sorted(range(len(least)), key=lambda index: wanted[index] - least[index])
+    for rest, index in zip(range(len(hungry), 0, -1), hungry, strict=True):
+        more = min(max(0, wanted[index] - least[index]), spare // rest)
+        widths[index] += more
         spare -= more
     return widths
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
-from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import BASIC, COMMON
+from hsmctl.screens.views.base_screen import BaseScreen
 from textual.command import DiscoveryHit, Hit, Hits, Provider
 from textual.content import Content
 
@@ -41,11 +41,11 @@ class CommandProvider(Provider):
 
     def _runs(self) -> Iterator[tuple[str, UiCommand, Callable[[], Awaitable[None]]]]:
         """Yield commands and how to run them, the screen's own first; none in a window, which has its own keys."""
-        place = self.screen
-        if isinstance(place, PlaceScreen):
-            commands = place.available_commands()
+        screen = self.screen
+        if isinstance(screen, BaseScreen):
+            commands = screen.available_commands()
             for command in sorted(commands, key=lambda each: (each in BASIC, each in COMMON, not each.noun)):
-                yield " ".join(place.keys_of(command)), command, partial(place.perform, command)
+                yield " ".join(screen.keys_of(command)), command, partial(screen.perform, command)
 
 
 def _line(keys: str, command: UiCommand, name: Content, room: int) -> Content:

@@ -35,8 +35,8 @@ class Completion:
             self._offered = tuple(self._complete(text))
         if not self._offered or self._offered == (text,):
             return None
-        place = self._offered.index(text) + 1 if text in self._offered else 0
-        return self._offered[place % len(self._offered)]
+        index = self._offered.index(text) + 1 if text in self._offered else 0
+        return self._offered[index % len(self._offered)]
 
 
 def paths(typed: str) -> Sequence[str]:

@@ -192,8 +192,8 @@ def _told(all_of: Iterable[Precondition]) -> Iterable[Precondition]:
 def plan_lines(plan: Plan, width: int, done: Collection[int] = ()) -> Iterator[Spans]:
     """Show a plan: conditions, steps, warnings, cost and permissions."""
     own = [each for step in plan.steps for each in step.preconditions]
-    for place, each in enumerate(_told((*plan.preconditions, *own))):
-        yield from _precondition(each, "before" if place == 0 else "", width)
+    for index, each in enumerate(_told((*plan.preconditions, *own))):
+        yield from _precondition(each, "before" if index == 0 else "", width)
     yield ()
     for number, step in enumerate(plan.steps, 1):
         yield from _step(number, step, width, done=number in done)
@@ -233,9 +233,9 @@ def _step(number: int, step: Step, width: int, *, done: bool) -> Iterator[Spans]
     after = "   done" if done else f"   usually {lasting(step.usual)}" if step.usual else ""
     *lines, last = wrap(f"{step.says}{after}", max(20, width - _MARGIN), break_on_hyphens=False)
     told, tail = last.removesuffix(after), after if last.endswith(after) else ""
-    for place, line in enumerate((*lines, told)):
-        head = (mark, (f"{number:>5}  ", TextRole.MUTED)) if place == 0 else ((" " * _MARGIN, TextRole.PLAIN),)
-        yield *head, (line, its), (tail if place == len(lines) else "", TextRole.MUTED)
+    for index, line in enumerate((*lines, told)):
+        head = (mark, (f"{number:>5}  ", TextRole.MUTED)) if index == 0 else ((" " * _MARGIN, TextRole.PLAIN),)
+        yield *head, (line, its), (tail if index == len(lines) else "", TextRole.MUTED)
 
 
 def _wrapped(head: Span, mark: Span | None, text: str, its: TextRole, width: int) -> Iterator[Spans]:

@@ -34,26 +34,26 @@ class Choice(Widget, can_focus=True):
 
     def render(self) -> Content:
         """Show the choice and its position."""
-        place = self._choices.index(self.value) + 1
+        index = self._choices.index(self.value) + 1
         spans: Spans = (("‹ ", TextRole.MUTED), (self.value or "–", TextRole.STRONG), (" ›", TextRole.MUTED))
-        return content([(*spans, (f"   {place} of {len(self._choices)}", TextRole.MUTED))])
+        return content([(*spans, (f"   {index} of {len(self._choices)}", TextRole.MUTED))])
 
     def on_key(self, event: Key) -> None:
         """Change the choice."""
-        place = self._choices.index(self.value)
-        following = (*self._choices[place + 1 :], *self._choices[: place + 1])
+        index = self._choices.index(self.value)
+        following = (*self._choices[index + 1 :], *self._choices[: index + 1])
         letter = (event.character or "").lower()
         named = next((each for each in following if letter.isalnum() and each.lower().startswith(letter)), None)
         by = {"right": 1, "space": 1, "l": 1, "left": -1, "h": -1}.get(event.key)
         if named is None and by is None:
             return
         event.stop()
-        self.value = named or self._choices[(place + (by or 0)) % len(self._choices)]
+        self.value = named or self._choices[(index + (by or 0)) % len(self._choices)]
 
     def on_click(self, event: Click) -> None:
         """Take the next choice; the previous one after a click on the left arrow."""
-        place = self._choices.index(self.value) + (1 if event.x else -1)
-        self.value = self._choices[place % len(self._choices)]
+        index = self._choices.index(self.value) + (1 if event.x else -1)
+        self.value = self._choices[index % len(self._choices)]
 
     def watch_value(self) -> None:
         """Tell the window."""

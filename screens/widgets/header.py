@@ -41,11 +41,11 @@ class Header(Widget):
         self._drawn: Sequence[Span] = ()
 
     def show(
-        self, path: Sequence[str], survey: ContextSession, age: str, several: SessionGroup, *, paused: bool, late: int
+        self, path: Sequence[str], session: ContextSession, age: str, sessions: SessionGroup, *, paused: bool, late: int
     ) -> None:
         """Show these values; redraw only if something has changed."""
-        facts = tuple(self._parts(survey, age, several, late, paused=paused))
-        if not self.has_class(accent := _accent(survey.connection.context)):
+        facts = tuple(self._parts(session, age, sessions, late, paused=paused))
+        if not self.has_class(accent := _accent(session.connection.context)):
             self.set_classes(accent)
         if (tuple(path), facts) != (self._path, self._facts):
             self._path, self._facts = tuple(path), facts
@@ -62,41 +62,41 @@ class Header(Widget):
         while len(parts) > 2 and parts[2][1] is TextRole.MUTED and _width((*crumbs, *_joined(parts))) > width - 2:
             del parts[2]
         facts = _joined(parts)
-        for place in range(3, len(crumbs), 2):
-            (name, its), over = crumbs[place], _width((*crumbs, *facts)) + 2 - width
-            crumbs[place] = shortened(name, max(_SHORTEST, len(name) - over)), its
+        for index in range(3, len(crumbs), 2):
+            (name, its), over = crumbs[index], _width((*crumbs, *facts)) + 2 - width
+            crumbs[index] = shortened(name, max(_SHORTEST, len(name) - over)), its
         gap = max(1, width - _width(crumbs) - _width(facts) - 1)
         self._drawn = [*crumbs, (" " * gap, TextRole.PLAIN), *facts]
         return content([self._drawn])
 
     def on_click(self, event: events.Click) -> None:
         """Go to the clicked name of the path, or from the count to the findings."""
-        place = sum(end <= event.x for end in accumulate(cell_len(text) for text, _ in self._drawn))
-        if place == 2 * len(self._path) + 1:
+        index = sum(end <= event.x for end in accumulate(cell_len(text) for text, _ in self._drawn))
+        if index == 2 * len(self._path) + 1:
             self.post_message(KeyLine.Chosen(ATTENTION))
-        elif place % 2:
-            self.post_message(self.PathClicked(place // 2 + 1))
+        elif index % 2:
+            self.post_message(self.PathClicked(index // 2 + 1))
 
     def _parts(
-        self, survey: ContextSession, age: str, several: SessionGroup, late: int, *, paused: bool
+        self, session: ContextSession, age: str, sessions: SessionGroup, late: int, *, paused: bool
     ) -> Iterable[Span]:
         """Yield the parts. Where there is no room, account and region are dropped."""
-        yield _attention(several)
-        context = survey.connection.context
-        lab, estate = context.kind is ContextKind.LAB, survey.estate
+        yield _attention(sessions)
+        context = session.connection.context
+        lab, fleet = context.kind is ContextKind.LAB, session.fleet
         yield ("LAB", TextRole.ACCENT) if lab else (context.name or "no context", TextRole.STRONG)
-        if estate.account:
-            yield estate.account, TextRole.MUTED
-        if estate.region:
-            yield estate.region, TextRole.MUTED
-        minutes = survey.arming.minutes
+        if fleet.account:
+            yield fleet.account, TextRole.MUTED
+        if fleet.region:
+            yield fleet.region, TextRole.MUTED
+        minutes = session.arming.minutes
         yield (f"ARMED {minutes} min", TextRole.WARN) if minutes else ("RO", TextRole.PLAIN)
-        if places := several.count_text():
-            yield places, TextRole.PLAIN if places.endswith("regions") else TextRole.WARN
-        changing = late + sum(run.running for each in several.surveys for run in each.estate.runs)
+        if count := sessions.count_text():
+            yield count, TextRole.PLAIN if count.endswith("regions") else TextRole.WARN
+        changing = late + sum(run.running for each in sessions.members for run in each.fleet.runs)
         if changing:
             yield f"{Mark.PENDING.glyph} {counted(changing, 'op')}", TextRole.WARN
-        known = [each.estate for each in several.surveys]
+        known = [each.fleet for each in sessions.members]
         running = sum(each.reading + sum(check.running for check in each.checks.values()) for each in known)
         if running:
             yield f"{Mark.PENDING.glyph} {running}", TextRole.ACCENT
@@ -161,11 +161,11 @@ def _label(key: str, command: UiCommand) -> str:
     return "" if key == f":{command.name}" else f"{command.label or command.name} "
 
 
-def _attention(several: SessionGroup) -> Span:
+def _attention(sessions: SessionGroup) -> Span:
     """Count the findings; 0 only when every source has answered."""
-    if found := several.problems:
+    if found := sessions.problems:
         return f"! {len(found)}", TextRole.BAD if is_problem(found[0].mark) else role(found[0].mark)
-    return ("! 0", TextRole.GOOD) if several.estate.complete else ("! ?", TextRole.MUTED)
+    return ("! 0", TextRole.GOOD) if sessions.fleet.complete else ("! ?", TextRole.MUTED)
 
 
 def _accent(context: Context) -> str:

@@ -26,8 +26,8 @@ def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width
     step = (until - since) / max(1, width)
     for sample in samples:
         first, end = (sample.at - since) // step, (sample.at + timedelta(minutes=1) - since) // step
-        for place in range(max(0, min(first, width - 1)), min(width, max(first + 1, end))):
-            bars[place] = max(sample.value, bars[place] or 0)
+        for index in range(max(0, min(first, width - 1)), min(width, max(first + 1, end))):
+            bars[index] = max(sample.value, bars[index] or 0)
     return bars
 
 

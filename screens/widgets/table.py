@@ -122,11 +122,11 @@ class Table(TableView[Item], can_focus=True):
 
     def select(self, identity: Hashable) -> bool:
         """Select the item with this identity and return whether it exists."""
-        place = self._place(identity, -1)
-        if place >= 0:
+        index = self._index_of(identity, -1)
+        if index >= 0:
             self._moved = True
-            self.cursor = place
-        return place >= 0
+            self.cursor = index
+        return index >= 0
 
     def select_when_listed(self, identity: Hashable) -> None:
         """Select an item now or as soon as it is listed, unless the cursor is moved before."""
@@ -211,10 +211,10 @@ class Table(TableView[Item], can_focus=True):
     def _place_cursor(self, current: Item | None) -> None:
         """Keep the cursor on its item once it was moved; before that, on the first row, which is the worst."""
         self._measure()
-        place = self.cursor
+        index = self.cursor
         if current is not None and self._moved:
-            place = self._place(self._identity(current), place)
-        self.set_reactive(Table.cursor, max(0, min(place, len(self._shown) - 1)))
+            index = self._index_of(self._identity(current), index)
+        self.set_reactive(Table.cursor, max(0, min(index, len(self._shown) - 1)))
         self._follow()
         self.redraw()
         self.call_later(self._announce)
@@ -223,10 +223,10 @@ class Table(TableView[Item], can_focus=True):
         """Send the message later: one sent while the screen handles a message of this table would be lost."""
         self.post_message(self.Moved(self))
 
-    def _place(self, identity: Hashable, otherwise: int) -> int:
+    def _index_of(self, identity: Hashable, otherwise: int) -> int:
         """Return the row of the item with this identity."""
-        places = (row for row, item in enumerate(self._shown) if self._identity(item) == identity)
-        return next(places, otherwise)
+        indexes = (row for row, item in enumerate(self._shown) if self._identity(item) == identity)
+        return next(indexes, otherwise)
 
     def _follow(self) -> None:
         """Scroll just enough to show the cursor."""

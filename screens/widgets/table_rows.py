@@ -123,4 +123,4 @@ def filter_texts(items: Sequence[Item], columns: Sequence[TableColumn[Item]]) ->
 def natural_key(text: str) -> tuple[Any, ...]:
     """Return a sort key that compares numbers in texts by value: `key 9` before `key 10`, `900` before `5,310`."""
     parts = re.split(_NUMBER, text.lower())
-    return tuple(int(part.replace(",", "")) if place % 2 else part for place, part in enumerate(parts))
+    return tuple(int(part.replace(",", "")) if index % 2 else part for index, part in enumerate(parts))

@@ -53,9 +53,9 @@ def first_frame(pairs: int = 61) -> None:
     ours, bare = [HSMCTL, "ui"], [PYTHON, "-c", BARE]
     with a_lab() as lab:
         taken = [(until(ours, env | lab, b"fleet"), until(bare, env, b"fleet")) for _ in range(pairs)][1:]
-    for what, place in (("wall", 0), ("CPU", 1)):
-        ratio = statistics.median(our[place] / their[place] for our, their in taken)
-        our, their = (statistics.median(column[place] for column in columns) for columns in zip(*taken, strict=True))
+    for what, index in (("wall", 0), ("CPU", 1)):
+        ratio = statistics.median(our[index] / their[index] for our, their in taken)
+        our, their = (statistics.median(column[index] for column in columns) for columns in zip(*taken, strict=True))
         print(
             f"first frame, {what}: {our * 1000:.0f} ms, bare Textual: {their * 1000:.0f} ms, "
             f"ratio {ratio:.2f} (goal 1.2)"
@@ -150,7 +150,7 @@ def child(scene: str) -> None:
     """An app over a world in memory, which says READY in its title line once the scene is whole."""
     sys.path[:0] = [str(ROOT / "tests")]
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.places.place import PlaceScreen
+    from hsmctl.screens.views.base_screen import BaseScreen
     from support.world import CLUSTER
 
     from hsmctl.base.errors import Unreachable
@@ -164,15 +164,15 @@ def child(scene: str) -> None:
             self.run_worker(self.set_the_scene(), group="scene")
 
         async def set_the_scene(self) -> None:
-            await until_true(lambda: bool(self.survey.estate.checks.get(CLUSTER)))
+            await until_true(lambda: bool(self.session.fleet.checks.get(CLUSTER)))
             if scene == "hang":
                 world.plane.error = Unreachable("DescribeClusters", "throttled", "try again in a minute")
                 self.look()
-                await until_true(lambda: answered(self.survey.estate.checks[CLUSTER]) == many - 1)
+                await until_true(lambda: answered(self.session.fleet.checks[CLUSTER]) == many - 1)
             else:
-                await until_true(lambda: not self.survey.estate.checks[CLUSTER].running)
-            self.go("key" if scene == "keys" else "sync", self.survey.estate.cluster(CLUSTER))
-            await until_true(lambda: isinstance(self.screen, PlaceScreen) and len(self.screen.table.rows.items) > 0)
+                await until_true(lambda: not self.session.fleet.checks[CLUSTER].running)
+            self.go("key" if scene == "keys" else "sync", self.session.fleet.cluster(CLUSTER))
+            await until_true(lambda: isinstance(self.screen, BaseScreen) and len(self.screen.table.rows.items) > 0)
             if scene != "keys":
                 self.screen.action_all()
             await until_true(lambda: self.screen.table.counts[0] > 900)
@@ -203,8 +203,8 @@ def world_of(scene: str):  # noqa: ANN201 - a World of the tests, and how many H
     hsms = tuple(hsm(f"hsm-{n:011d}", zones[n % 3], f"127.16.{n % 3}.{n}") for n in range(many))
     world.plane.held = {CLUSTER: replace(three_hsms(), hsms=hsms)}
     world.tokens.held = {each.hsm_id: list(world.keys) for each in hsms}
-    for place, each in enumerate(hsms):
-        world.tokens.held[each.hsm_id].pop(7 * place)
+    for index, each in enumerate(hsms):
+        world.tokens.held[each.hsm_id].pop(7 * index)
     if scene == "hang":
         opened = world.tokens.open
 

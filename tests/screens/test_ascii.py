@@ -44,9 +44,9 @@ async def test_an_ascii_terminal_gets_nothing_else() -> None:
 @pytest.mark.parametrize("size", [(60, 20), (80, 24), (120, 40), (200, 60)])
 async def test_every_size_shows_the_header_and_the_keys(size: tuple[int, int]) -> None:
     async with opened(size=size) as stage:
-        for key, place in (("s", "sync"), ("K", "keys")):
+        for key, screen in (("s", "sync"), ("K", "keys")):
             await stage.press(key)
-            await stage.sees(f"fleet ▸ lab ▸ {place}")
+            await stage.sees(f"fleet ▸ lab ▸ {screen}")
             lines = stage.text.splitlines()
             assert "LAB" in lines[0]
             assert "actions" in lines[-1]

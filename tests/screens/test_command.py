@@ -9,20 +9,20 @@ from threading import Event
 from typing import cast
 
 import pytest
-from hsmctl.screens.places.cluster import ClusterScreen
-from hsmctl.screens.places.fleet import FleetScreen
-from hsmctl.screens.places.initialization import InitializationScreen
-from hsmctl.screens.places.key import KeyScreen
-from hsmctl.screens.places.lab import LabScreen
-from hsmctl.screens.places.log import LogScreen
-from hsmctl.screens.places.net import NetScreen
-from hsmctl.screens.places.operation import OperationScreen
-from hsmctl.screens.places.place import PlaceScreen
-from hsmctl.screens.places.sync import SyncScreen
-from hsmctl.screens.places.timeline import TimelineScreen
-from hsmctl.screens.places.user import UserScreen
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, completions
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.cluster import ClusterScreen
+from hsmctl.screens.views.fleet import FleetScreen
+from hsmctl.screens.views.initialization import InitializationScreen
+from hsmctl.screens.views.key import KeyScreen
+from hsmctl.screens.views.lab import LabScreen
+from hsmctl.screens.views.log import LogScreen
+from hsmctl.screens.views.net import NetScreen
+from hsmctl.screens.views.operation import OperationScreen
+from hsmctl.screens.views.sync import SyncScreen
+from hsmctl.screens.views.timeline import TimelineScreen
+from hsmctl.screens.views.user import UserScreen
 from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.prompt import CommandLine
 from support.screens.stage import Stage, opened
@@ -32,7 +32,7 @@ from textual.command import DiscoveryHit
 from textual.events import Key
 from textual.widgets import Input
 
-PLACES = (
+SCREENS = (
     FleetScreen,
     ClusterScreen,
     SyncScreen,
@@ -47,18 +47,18 @@ PLACES = (
 )
 
 
-async def test_each_command_of_each_place_is_one_action_by_key_by_palette_and_by_name() -> None:
+async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_by_name() -> None:
     async with opened() as stage:
-        stage.app.survey.arming.arm()
+        stage.app.session.arming.arm()
         for noun in NOUNS:
-            place = await _arrive(stage, noun.name)
-            active, palette = place.active_bindings, dict(await _palette(place))
-            assert len(place.main_commands) <= 7
-            for command in place.available_commands():
+            screen = await _arrive(stage, noun.name)
+            active, palette = screen.active_bindings, dict(await _palette(screen))
+            assert len(screen.main_commands) <= 7
+            for command in screen.available_commands():
                 method = "action_go" if command.noun else f"action_{'form' if command.form else command.name}"
-                assert callable(getattr(stage.app if command.of_app else place, method)), command.name
+                assert callable(getattr(stage.app if command.of_app else screen, method)), command.name
                 assert palette[command.name].args == (command,)
-                assert completions(command.name, place.available_commands(), place.arguments)[0] == command.name
+                assert completions(command.name, screen.available_commands(), screen.arguments)[0] == command.name
                 for binding in Binding.make_bindings([command.binding()] if command.key else []):
                     older = (noun.name, binding.key) == ("sync", "a")
                     assert active[binding.key].binding.action == (ALL_KEYS if older else command).action()
@@ -76,19 +76,19 @@ async def test_a_command_does_the_same_by_key_by_palette_and_by_name(noun: str, 
 
 
 async def test_every_command_says_what_it_does_and_none_shares_a_key_with_another() -> None:
-    for place in PLACES:
-        keys = list(chain.from_iterable(command.key.split(",") for command in place.commands if command.key))
-        assert len(keys) - len(set(keys)) == (place is SyncScreen)  # there `a` shows all keys, and `.` the actions
-        assert all(command.help for command in place.commands)
-        assert len({command.name for command in place.commands}) == len(place.commands)
+    for screen in SCREENS:
+        keys = list(chain.from_iterable(command.key.split(",") for command in screen.commands if command.key))
+        assert len(keys) - len(set(keys)) == (screen is SyncScreen)  # there `a` shows all keys, and `.` the actions
+        assert all(command.help for command in screen.commands)
+        assert len({command.name for command in screen.commands}) == len(screen.commands)
 
 
-async def test_the_help_names_every_command_of_the_place_and_every_sign() -> None:
+async def test_the_help_names_every_command_of_the_screen_and_every_sign() -> None:
     async with opened(size=(120, 140)) as stage:
         await stage.press("s", "question_mark")
-        place = stage.app.screen_stack[-2]
-        assert isinstance(place, PlaceScreen)
-        await stage.sees("▒  unreadable", *(f":{command.name}" for command in place.available_commands()))
+        screen = stage.app.screen_stack[-2]
+        assert isinstance(screen, BaseScreen)
+        await stage.sees("▒  unreadable", *(f":{command.name}" for command in screen.available_commands()))
 
 
 async def test_the_help_stands_in_two_columns_once_there_is_room() -> None:
@@ -144,13 +144,13 @@ async def test_what_is_typed_right_after_a_line_was_entered_is_for_what_comes_th
         await stage.sees(*seen)
 
 
-async def test_a_line_opened_before_its_place_is_drawn_keeps_the_keyboard() -> None:
+async def test_a_line_opened_before_its_screen_is_drawn_keeps_the_keyboard() -> None:
     async with opened() as stage:
-        stage.app.push_screen(place := LogScreen(stage.app.survey))
+        stage.app.push_screen(screen := LogScreen(stage.app.session))
         for character in ":arm":
             stage.app.post_message(Key({":": "colon"}.get(character, character), character))
         await stage.sees(":arm")
-        place.on_mount()
+        screen.on_mount()
         await stage.pilot.pause()
         await stage.pilot.press("enter")
         await stage.sees_line("ARMED")
@@ -162,11 +162,11 @@ async def test_the_keys_that_open_a_line_are_letters_within_one() -> None:
         await stage.sees("state:/")
 
 
-async def test_going_to_an_open_place_goes_back_to_it() -> None:
+async def test_going_to_an_open_screen_goes_back_to_it() -> None:
     async with opened() as stage:
-        for key, place in (("s", "sync"), ("K", "keys"), ("s", "sync")):
+        for key, screen in (("s", "sync"), ("K", "keys"), ("s", "sync")):
             await stage.press(key)
-            await stage.sees(f"fleet ▸ lab ▸ {place}")
+            await stage.sees(f"fleet ▸ lab ▸ {screen}")
         assert [type(screen).__name__ for screen in stage.app.screen_stack] == ["FleetScreen", "SyncScreen"]
         await stage.enter("fleet")
         await stage.sees("nothing needs attention in")
@@ -179,7 +179,7 @@ async def test_q_quits() -> None:
         assert stage.app.return_code == 0
 
 
-def test_completion_offers_places_first() -> None:
+def test_completion_offers_screens_first() -> None:
     assert completions("s", COMMON, lambda _: ()) == ("sync", "shell", "sort", "save", "stop")
     assert completions("sync cl", COMMON, lambda takes: ["cluster-1"] if takes is ArgumentKind.CLUSTER else []) == (
         "sync cluster-1",
@@ -187,7 +187,7 @@ def test_completion_offers_places_first() -> None:
     assert completions("copy x", COMMON, lambda _: ["x"] if _ else []) == ()
 
 
-async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
+async def _arrive(stage: Stage, noun: str) -> BaseScreen:
     """A screen opened on top of the fleet."""
     app = stage.app
     while len(app.screen_stack) > 1:
@@ -197,48 +197,48 @@ async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
     for line in (*app.screen.query("FilterLine"), *app.screen.query(CommandLine)):
         await line.remove()
     if noun != "fleet":
-        app.go(noun, app.survey.estate.cluster(CLUSTER))
+        app.go(noun, app.session.fleet.cluster(CLUSTER))
     await stage.settle()
-    place = app.screen
-    assert isinstance(place, PlaceScreen)
-    place.table.focus()
-    return place
+    screen = app.screen
+    assert isinstance(screen, BaseScreen)
+    screen.table.focus()
+    return screen
 
 
 async def _effect(stage: Stage, noun: str, command: UiCommand, way: str) -> object:
     """Return what changes on the screen when the command runs this way."""
-    place = await _arrive(stage, noun)
-    clock = stage.app.survey.connection.clock
+    screen = await _arrive(stage, noun)
+    clock = stage.app.session.connection.clock
     clock.sleep(1)
     began = clock.now()
     if way == "key":
         await stage.pilot.press(command.key)
     elif way == "name":
         await stage.pilot.press("colon")
-        place.query_one(CommandLine).query_one(Input).value = command.name
+        screen.query_one(CommandLine).query_one(Input).value = command.name
         await stage.pilot.press("enter")
     elif way == "palette":
-        await dict(await _palette(place))[command.name]()
+        await dict(await _palette(screen))[command.name]()
     await stage.settle()
     app = stage.app
     return (
         [(type(screen).__name__, getattr(screen, "path", "")) for screen in app.screen_stack],
         app.clipboard,
-        place.table.counts,
-        app.survey.estate.checks[CLUSTER].ended == began,
+        screen.table.counts,
+        app.session.fleet.checks[CLUSTER].ended == began,
     )
 
 
-async def _palette(place: PlaceScreen) -> list[tuple[str, partial[Awaitable[None]]]]:
+async def _palette(screen: BaseScreen) -> list[tuple[str, partial[Awaitable[None]]]]:
     """Return the commands that the palette offers on a screen, and how to run them."""
-    hits = [hit async for hit in CommandProvider(place).discover() if isinstance(hit, DiscoveryHit)]
+    hits = [hit async for hit in CommandProvider(screen).discover() if isinstance(hit, DiscoveryHit)]
     return [(str(hit.text), cast("partial[Awaitable[None]]", hit.command)) for hit in hits]
 
 
 @pytest.mark.parametrize(
     ("line", "seen"), [("ceremony lab", "ceremony"), ("sync", "sync"), ("keys nobody", "there is no cluster nobody")]
 )
-async def test_a_place_asked_for_before_anything_is_known_opens_once_it_is(line: str, seen: str) -> None:
+async def test_a_screen_asked_for_before_anything_is_known_opens_once_it_is(line: str, seen: str) -> None:
     world, go = World(), Event()
     clusters = world.plane.clusters
     world.plane.clusters = lambda ids=(): (go.wait(10), clusters(ids))[1]  # type: ignore[method-assign]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.places.sync_coverage import CoverageScreen
+from hsmctl.screens.views.sync_coverage import CoverageScreen
 from support.screens.stage import opened
 from support.world import HSMS, World
 
@@ -54,7 +54,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         replace(made.consoles.cluster.keys[0], coverage="inconsistent"),
         *made.consoles.cluster.keys[1:],
     )
-    made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
+    made.fleet.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
         await stage.sees_line("✖ not in sync: 3 findings")
@@ -68,7 +68,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         await stage.sees("repair")
         await stage.press("escape", "minus")
         await stage.sees_line("✖ lab", "user app_user: missing on some HSM")
-        assert sum("token keys by count: 4 on" in each.text for each in stage.app.several.problems) == 1
+        assert sum("token keys by count: 4 on" in each.text for each in stage.app.sessions.problems) == 1
 
 
 async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> None:

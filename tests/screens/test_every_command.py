@@ -7,11 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.places.cluster import FORMS
-from hsmctl.screens.places.key_commands import KEYS
-from hsmctl.screens.places.kms import KMS_FORMS
-from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command_list import COMMON, NOUNS
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.cluster import FORMS
+from hsmctl.screens.views.key_commands import KEYS
+from hsmctl.screens.views.kms import KMS_FORMS
 from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.stage import Stage, staged
 from support.status.timeline_world import event, logged
@@ -23,14 +23,14 @@ Seen = str | Callable[[Stage], bool]
 """What is on the screen after the command, or another effect."""
 
 
-def _place(stage: Stage) -> PlaceScreen:
-    place = next(screen for screen in reversed(stage.app.screen_stack) if isinstance(screen, PlaceScreen))
-    assert isinstance(place, PlaceScreen)
-    return place
+def _screen(stage: Stage) -> BaseScreen:
+    screen = next(screen for screen in reversed(stage.app.screen_stack) if isinstance(screen, BaseScreen))
+    assert isinstance(screen, BaseScreen)
+    return screen
 
 
 def _checked(stage: Stage) -> bool:
-    return stage.app.survey.estate.checks[CLUSTER].ended == stage.app.survey.connection.clock.now()
+    return stage.app.session.fleet.checks[CLUSTER].ended == stage.app.session.connection.clock.now()
 
 
 EVERYWHERE: dict[str, tuple[str, Seen]] = {
@@ -42,9 +42,9 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "hsm": (HSMS[1][-4:], f"▸ {HSMS[1]}"),
     "back": ("", "nothing needs attention in"),
     "filter": ("", "text  !text  column:value"),
-    "line": ("", lambda stage: bool(_place(stage).query("CommandLine"))),
+    "line": ("", lambda stage: bool(_screen(stage).query("CommandLine"))),
     "help": ("", "help · fleet"),
-    "refresh": ("", lambda stage: stage.app.survey.estate.read_at == stage.app.survey.connection.clock.now()),
+    "refresh": ("", lambda stage: stage.app.session.fleet.read_at == stage.app.session.connection.clock.now()),
     "describe": ("", "esc closes"),
     "copy": ("", lambda stage: stage.app.clipboard == HSMS[0]),
     "sort": ("", "HSM↑"),
@@ -54,7 +54,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "pause": ("", "paused"),
     "every": ("9", lambda stage: stage.app.every == 9.0),
     "arm": ("", "allowed for 10 minutes"),
-    "disarm": ("", lambda stage: not stage.app.survey.arming.armed),
+    "disarm": ("", lambda stage: not stage.app.session.arming.armed),
     "context": ("", "contexts: none"),
     "region": ("", "to switch, type :region NAME"),
     "theme": ("hsmctl-contrast", lambda stage: stage.app.theme == "hsmctl-contrast"),
@@ -174,17 +174,17 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
 
 
 @pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])
-async def test_every_command_of_a_place_does_what_it_says(noun: str, tmp_path: Path) -> None:
+async def test_every_command_of_a_screen_does_what_it_says(noun: str, tmp_path: Path) -> None:
     context = replace(lab_context(), clients=(ClientEntry(name="app1", source="10.0.0.7"),))
     async with staged(_world().hsmctl(context, folder=tmp_path), (120, 40), every=0) as stage:
-        place = await _arrive(stage, noun)
-        assert place.commands[: len(COMMON)] == COMMON
-        assert {command.name for command in place.commands if command not in COMMON} == set(OWN[noun])
+        screen = await _arrive(stage, noun)
+        assert screen.commands[: len(COMMON)] == COMMON
+        assert {command.name for command in screen.commands if command not in COMMON} == set(OWN[noun])
         for name, (argument, seen) in OWN[noun].items():
             await _run(stage, noun, name, argument, seen)
 
 
-async def test_every_command_of_all_places_does_what_it_says(tmp_path: Path) -> None:
+async def test_every_command_of_all_screens_does_what_it_says(tmp_path: Path) -> None:
     async with staged(_world().hsmctl(folder=tmp_path), (120, 40)) as stage:
         assert {command.name for command in COMMON} == {*EVERYWHERE, *TESTED_APART}
         for name, (argument, seen) in EVERYWHERE.items():
@@ -198,19 +198,19 @@ async def _run(stage: Stage, noun: str, name: str, argument: str, seen: Seen) ->
     if isinstance(stage.app.screen, FormWindow):
         await stage.app.screen.dismiss()
         await stage.settle()
-        place = _place(stage)
+        screen = _screen(stage)
     else:
-        place = await _arrive(stage, noun)
-    command = next(each for each in place.commands if each.name == name)
-    assert command.runs(place), name
-    await place.perform(command, argument)
+        screen = await _arrive(stage, noun)
+    command = next(each for each in screen.commands if each.name == name)
+    assert command.runs(screen), name
+    await screen.perform(command, argument)
     await stage.until(lambda: seen in stage.text if isinstance(seen, str) else seen(stage), f"{noun} {name}: {seen}")
 
 
-async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
+async def _arrive(stage: Stage, noun: str) -> BaseScreen:
     """Open a screen on top of the fleet, with changes allowed."""
     app = stage.app
-    while not isinstance(app.screen, PlaceScreen):
+    while not isinstance(app.screen, BaseScreen):
         await stage.pilot.press("escape")
     while len(app.screen_stack) > 1:
         await app.pop_screen()
@@ -218,12 +218,12 @@ async def _arrive(stage: Stage, noun: str) -> PlaceScreen:
     app.copy_to_clipboard("")
     for line in app.screen.query("FilterLine, CommandLine"):
         await line.remove()
-    app.survey.connection.clock.sleep(1)
-    app.survey.arming.arm()
+    app.session.connection.clock.sleep(1)
+    app.session.arming.arm()
     if noun != "fleet":
-        app.go(noun, app.survey.estate.cluster(CLUSTER), HSMS[0] if noun == "hsm" else "")
+        app.go(noun, app.session.fleet.cluster(CLUSTER), HSMS[0] if noun == "hsm" else "")
     await stage.settle()
-    return _place(stage)
+    return _screen(stage)
 
 
 def _world() -> World:

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.places.place import PlaceScreen
+from hsmctl.screens.views.base_screen import BaseScreen
 from support.screens.stage import opened
 from support.world import World
 from textual.screen import Screen
@@ -16,7 +16,7 @@ from textual.screen import Screen
 class Watched(HsmctlApp):
     """The app, which records the first screen before it is drawn."""
 
-    CSS_PATH = str(Path(str(PlaceScreen.CSS_PATH)).with_name("hsmctl.tcss"))
+    CSS_PATH = str(Path(str(BaseScreen.CSS_PATH)).with_name("hsmctl.tcss"))
     born: frozenset[str] = frozenset()
 
     def get_default_screen(self) -> Screen[None]:
@@ -39,7 +39,7 @@ def test_nothing_of_the_domain_is_read_for_it() -> None:
 
 
 async def test_the_style_sheets_of_what_is_opened_next_are_read_after_it() -> None:
-    sheet = Path(str(PlaceScreen.CSS_PATH))
+    sheet = Path(str(BaseScreen.CSS_PATH))
     async with opened() as stage:
         for each in (sheet, sheet.with_name("window.tcss")):
             assert stage.app.stylesheet.has_source(str(each))

@@ -158,7 +158,7 @@ async def test_a_failed_refresh_blanks_nothing() -> None:
         await stage.sees_line("42 s")
 
 
-async def test_an_empty_estate_teaches() -> None:
+async def test_an_empty_fleet_teaches() -> None:
     world = World()
     world.plane.held.clear()
     async with opened(world) as stage:
@@ -189,7 +189,7 @@ async def test_a_refused_password_is_not_tried_again_by_itself() -> None:
     world.tokens.errors = {name: Denied(name, "CKR_PIN_INCORRECT", "hsmctl login reset") for name in HSMS}
     async with opened(world) as stage:
         world.clock.sleep(600)
-        assert stage.app.survey.due_checks() == ()
+        assert stage.app.session.due_checks() == ()
         world.tokens.errors.clear()
         await stage.press("c")
         await stage.sees_line("ACTIVE", "no difference seen")
@@ -198,9 +198,9 @@ async def test_a_refused_password_is_not_tried_again_by_itself() -> None:
 async def test_a_lab_check_is_due_again_after_a_minute_or_when_hsms_changed() -> None:
     world = World()
     async with opened(world) as stage:
-        assert stage.app.survey.due_checks() == ()
+        assert stage.app.session.due_checks() == ()
         world.clock.sleep(61)
-        assert [cluster.cluster_id for cluster in stage.app.survey.due_checks()] == [CLUSTER]
+        assert [cluster.cluster_id for cluster in stage.app.session.due_checks()] == [CLUSTER]
         await stage.press("c")
         world.plane.held = {CLUSTER: replace(three_hsms(), hsms=three_hsms().hsms[:2])}
         await stage.press("r")
@@ -237,6 +237,6 @@ async def test_counts_that_differ_are_explained_by_a_check_of_every_hsm_and_by_n
         async with opened(world, size=(160, 40)) as stage:
             await stage.sees_line("✖ lab", f"{HSMS[1]} lacks key db-kek-003")
             await stage.sees_line("ACTIVE", "◍ 4 h")
-            assert " ".join(each.text for each in stage.app.several.problems).count("token keys by count") == told, (
+            assert " ".join(each.text for each in stage.app.sessions.problems).count("token keys by count") == told, (
                 stage.text
             )

@@ -16,6 +16,6 @@ async def test_a_failed_key_store_is_explained_and_its_repair_offered(tmp_path):
         world.denied.add("ListKeys")
         await stage.press("r")
         await stage.sees("kms:ListKeys denied", "USER_LOCKED_OUT")
-        stage.app.survey.arming.arm()
+        stage.app.session.arming.arm()
         await stage.enter("repair_store")
         await stage.sees("kms store repair orders")

@@ -73,7 +73,7 @@ async def test_a_scenario_is_played_and_there_is_no_other() -> None:
         await stage.sees("bad-friday")
 
 
-async def test_a_real_estate_has_no_lab() -> None:
+async def test_a_real_fleet_has_no_lab() -> None:
     async with opened(context=Context(name="prod", kind=ContextKind.AWS)) as stage:
         await stage.press("L")
         await stage.sees("fleet")

@@ -9,11 +9,11 @@ from types import SimpleNamespace
 import pytest
 from hsmctl.screens import password_asker
 from hsmctl.screens.client_shell import ssh_command
-from hsmctl.screens.places.registry import commands_by_screen
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.hints import UI_NAMES, ui_hint
 from hsmctl.screens.state.typed_arguments import typed_values
+from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.plot import bar_lines, over_time
 from support.screens.stage import NEVER, opened, staged
@@ -47,13 +47,13 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
         await stage.sees_line("unhealthy", "█", "yes")
         await stage.settle()
         world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]
-        stage.app.place.follow()
+        stage.app.current_screen.follow()
         await stage.press(*["right_square_bracket"] * 2)
         await stage.sees("carol", "security group")
         await stage.pilot.click(offset=(stage.text.index("lab"), 0))
         await stage.sees("ZONE")
-        assert stage.app.place.selected_id == HSMS[2]
-        assert "unhealthy" in str(stage.app.place.describe(80)[1][0])
+        assert stage.app.current_screen.selected_id == HSMS[2]
+        assert "unhealthy" in str(stage.app.current_screen.describe(80)[1][0])
         burst(stage, "-")
         await stage.sees(f"▸ {HSMS[2]}")
 
@@ -85,10 +85,10 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
     async with opened(world) as stage:
         await stage.press("K")
         await stage.sees("db-kek-004")
-        stage.app.place.table.select_next_new()
+        stage.app.current_screen.table.select_next_new()
         world.tokens.held[HSMS[0]].append(aes("newer"))
         world.clock.sleep(NEVER)
-        stage.app.place.tick()
+        stage.app.current_screen.tick()
         await stage.sees_line("label", "newer")
         world.tokens.held[HSMS[0]].pop()
         world.faults.inject(LabFault(name="node-down", hsm=HSMS[1]), None)
@@ -145,9 +145,9 @@ async def test_a_cluster_with_the_name_of_a_screen_is_not_that_screen():
     async with opened() as stage:
         await stage.enter("cluster lab")
         await stage.press("L")
-        assert stage.app.place.noun == "lab"
+        assert stage.app.current_screen.noun == "lab"
         await stage.enter("cluster lab")
-        assert stage.app.place.noun == "cluster"
+        assert stage.app.current_screen.noun == "cluster"
 
 
 async def test_two_clusters_with_one_name_are_told_apart():
@@ -156,7 +156,7 @@ async def test_two_clusters_with_one_name_are_told_apart():
     async with opened(world) as stage:
         for each in (CLUSTER, twin):
             await stage.enter(f"cluster {each}")
-            assert stage.app.place.cluster.cluster_id == each
+            assert stage.app.current_screen.cluster.cluster_id == each
         await stage.enter("sync lab")
         await stage.sees("several clusters are called lab", CLUSTER)
 
@@ -172,7 +172,7 @@ async def test_a_client_that_misses_hsms_leads_to_the_network():
     world = healthy()
     FAULTS["client-stale"](world)
     async with opened(world, replace(world.hsmctl().context, clients=world.context.clients)) as stage:
-        assert [each.noun for each in stage.app.several.problems] == ["net"]
+        assert [each.noun for each in stage.app.sessions.problems] == ["net"]
 
 
 async def test_without_a_client_host_the_fleet_says_what_was_not_asked():

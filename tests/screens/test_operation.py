@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 
-from hsmctl.screens.places.operation import OperationScreen
+from hsmctl.screens.views.operation import OperationScreen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
@@ -76,7 +76,7 @@ async def test_cancel_and_escape_change_nothing(tmp_path: Path) -> None:
             await stage.press(key)
             await stage.misses("create an HSM")
         assert len(world.plane.held[CLUSTER].hsms) == 3
-        assert stage.app.survey.estate.runs == ()
+        assert stage.app.session.fleet.runs == ()
 
 
 async def test_what_goes_on_again_begins_where_it_stood(tmp_path: Path) -> None:
@@ -88,8 +88,8 @@ async def test_what_goes_on_again_begins_where_it_stood(tmp_path: Path) -> None:
     async with staged(connection, (100, 34)) as stage:
         (operation,) = connection.operations.all()
         started: list[int] = []
-        stage.app.changed.subscribe(stage.app.screen, lambda estate: started.extend(run.done for run in estate.runs))
-        await stage.app.survey.resume(operation)
+        stage.app.changed.subscribe(stage.app.screen, lambda fleet: started.extend(run.done for run in fleet.runs))
+        await stage.app.session.resume(operation)
         assert started[0] == 1
 
 
@@ -110,7 +110,7 @@ async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_
     async with staged(with_operation(World()).hsmctl(folder=tmp_path), (80, 24)) as stage:
         await stage.sees("interrupted: add 1 HSM to")
         await stage.enter("arm")
-        stage.app.screen.open_problem(stage.app.several.problems[-1])
+        stage.app.screen.open_problem(stage.app.sessions.problems[-1])
         await stage.sees_line("add 1 HSM to", "open")
         await stage.enter("abandon not needed")
         await stage.sees("Left behind:")

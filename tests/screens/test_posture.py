@@ -1,4 +1,4 @@
-"""The posture place shows broken rules first, each with what was seen, why it matters and the next step."""
+"""The posture screen shows broken rules first, each with what was seen, why it matters and the next step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The recovery place shows the report, capacity and the loss of each zone."""
+"""The recovery screen shows the report, capacity and the loss of each zone."""
 
 from support.screens.stage import opened
 from support.world import CLUSTER, World
@@ -11,6 +11,6 @@ async def test_all_parts_are_shown_with_the_next_step():
         await stage.press("R")
         await stage.sees("5 of 16,666", "✖ backups and takeover", "✖ loss of a zone")
         await stage.sees_line("without 1a", "client app1", "new processes cannot connect")
-        assert stage.app.place.rows.rows.items[0].finding.level == "bad"
+        assert stage.app.current_screen.rows.rows.items[0].finding.level == "bad"
         await stage.press("slash", *"proof", "enter")
         await stage.sees(f"hsmctl backup drill {CLUSTER}")

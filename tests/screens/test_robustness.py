@@ -7,21 +7,21 @@ import signal
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.places.place import PlaceScreen
 from hsmctl.screens.state.command_list import NOUNS
+from hsmctl.screens.views.base_screen import BaseScreen
 from support.screens.stage import opened, staged
 from support.world import CLUSTER, World, aes, three_hsms
 
 
-async def test_every_place_is_drawn_in_60_by_20_and_through_a_storm_of_resizes() -> None:
+async def test_every_screen_is_drawn_in_60_by_20_and_through_a_storm_of_resizes() -> None:
     world = World(keys=(aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J"), aes("plain")))
     async with opened(world, size=(60, 20)) as stage:
         for noun in NOUNS:
-            stage.app.go(noun.name, stage.app.survey.estate.cluster(CLUSTER))
+            stage.app.go(noun.name, stage.app.session.fleet.cluster(CLUSTER))
             for size in ((60, 20), (200, 60), (20, 5), (1, 1), (80, 24), (60, 20)):
                 await stage.pilot.resize_terminal(*size)
             await stage.settle()
-            assert isinstance(stage.app.screen, PlaceScreen)
+            assert isinstance(stage.app.screen, BaseScreen)
             assert "\x1b" not in stage.text
             assert all(len(line) <= 60 for line in stage.text.splitlines())
 

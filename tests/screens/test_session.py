@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.places.custom_keys import checked_keys
 from hsmctl.screens.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile
+from hsmctl.screens.views.custom_keys import checked_keys
 from hsmctl.screens.widgets.prompt import CommandLine
 from hsmctl.screens.widgets.theme import checked_theme as checked_theme
 from support.screens.stage import Stage, opened, staged
@@ -34,7 +34,7 @@ async def test_changes_are_allowed_for_ten_minutes_once_somebody_says_so() -> No
         await stage.press("r")
         await stage.sees_line("ARMED 1 min")
         world.clock.sleep(60)
-        assert not stage.app.survey.arming.armed
+        assert not stage.app.session.arming.armed
         await stage.press("r")
         await stage.sees_line("LAB", "RO")
 
@@ -51,12 +51,12 @@ async def test_a_protected_context_wants_a_reason_and_hands_it_on() -> None:
     async with opened(context=replace(AWS, protect=True)) as stage:
         await stage.enter("arm")
         await stage.sees("it is protected")
-        assert not stage.app.survey.arming.armed
+        assert not stage.app.session.arming.armed
         await stage.enter("arm restore the database")
         await stage.sees_line("ARMED")
-        assert stage.app.survey.connection.break_glass == "restore the database"
+        assert stage.app.session.connection.break_glass == "restore the database"
         await stage.enter("disarm")
-        assert stage.app.survey.connection.break_glass == ""
+        assert stage.app.session.connection.break_glass == ""
 
 
 @pytest.mark.parametrize("context", [replace(AWS, read_only=True), replace(AWS, name="")])
@@ -64,7 +64,7 @@ async def test_a_context_that_may_only_read_is_never_armed(context: Context) -> 
     async with opened(context=context) as stage:
         await stage.enter("arm because")
         await stage.pilot.pause()
-        assert not stage.app.survey.arming.armed
+        assert not stage.app.session.arming.armed
 
 
 async def test_the_rate_is_set_stopped_and_taken_up_again() -> None:
@@ -88,7 +88,7 @@ async def test_a_real_account_is_asked_less_often() -> None:
         assert stage.app.every == AWS_EVERY
 
 
-async def test_another_context_is_another_estate_with_nothing_left_open_or_armed() -> None:
+async def test_another_context_is_another_fleet_with_nothing_left_open_or_armed() -> None:
     there = World()
     there.plane.held = {"cluster-zzz": replace(three_hsms(), cluster_id="cluster-zzz", tags={"Name": "payments"})}
     async with staged(World().hsmctl(), elsewhere=FakeElsewhere({"prod": there.hsmctl(AWS)})) as stage:
@@ -137,7 +137,7 @@ def test_a_key_for_no_command_and_a_theme_there_is_not_are_refused() -> None:
         checked_theme("mauve")
 
 
-async def test_a_place_has_keys_of_the_operator_for_its_own_commands_too() -> None:
+async def test_a_screen_has_keys_of_the_operator_for_its_own_commands_too() -> None:
     keys = checked_keys({"mark": "M,f9"})
     async with staged(World().hsmctl(), keymap=keys) as stage:
         await stage.press("K")

@@ -1,4 +1,4 @@
-"""Several contexts and regions can be shown together, each with its own services."""
+"""Several contexts and regions can be shown together, each with its own connection."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ STAGING = replace(PROD, name="staging", region="eu-central-1", protect=False)
 
 
 async def test_the_fleet_holds_the_clusters_of_all_places_and_says_which_is_where(tmp_path: Path) -> None:
-    prod, staging = _place("payments", PROD, tmp_path)[1], _place("sandbox", STAGING, tmp_path)[1]
+    prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging]) as stage:
         await stage.sees_line("CLUSTER", "CONTEXT", "REGION")
         await stage.sees_line("payments", "prod", "use1", "3/3")
@@ -32,14 +32,14 @@ async def test_the_fleet_holds_the_clusters_of_all_places_and_says_which_is_wher
 
 
 async def test_one_place_needs_no_columns_that_tell_places_apart(tmp_path: Path) -> None:
-    async with staged(_place("payments", PROD, tmp_path)[1]) as stage:
+    async with staged(_region("payments", PROD, tmp_path)[1]) as stage:
         await stage.sees_line("payments", "3/3")
         await stage.misses("CONTEXT")
         await stage.misses("places")
 
 
 async def test_the_header_and_its_colour_are_those_of_the_cluster_under_the_cursor(tmp_path: Path) -> None:
-    prod, staging = _place("payments", PROD, tmp_path)[1], _place("sandbox", STAGING, tmp_path)[1]
+    prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging], size=(120, 30)) as stage:
         await _on(stage, "payments")
         await stage.sees_line("fleet", "prod", "us-east-1")
@@ -50,7 +50,7 @@ async def test_the_header_and_its_colour_are_those_of_the_cluster_under_the_curs
 
 
 async def test_a_cluster_is_entered_with_its_own_context_arming_and_journal(tmp_path: Path) -> None:
-    (world, prod), (other, staging) = _place("payments", PROD, tmp_path), _place("sandbox", STAGING, tmp_path)
+    (world, prod), (other, staging) = _region("payments", PROD, tmp_path), _region("sandbox", STAGING, tmp_path)
     async with staged(prod, others=[staging]) as stage:
         await _on(stage, "sandbox")
         await stage.enter("arm")
@@ -72,19 +72,19 @@ async def test_a_cluster_is_entered_with_its_own_context_arming_and_journal(tmp_
 
 
 async def test_clusters_of_the_same_name_in_two_contexts_are_two_places(tmp_path: Path) -> None:
-    prod, staging = _place("payments", PROD, tmp_path)[1], _place("payments", STAGING, tmp_path)[1]
+    prod, staging = _region("payments", PROD, tmp_path)[1], _region("payments", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging]) as stage:
         await stage.press("enter")
-        first = stage.app.survey
+        first = stage.app.session
         await stage.press("escape", "down", "enter")
         await stage.sees_line("fleet ▸ payments")
-        assert stage.app.survey is not first
+        assert stage.app.session is not first
 
 
 async def test_a_region_that_could_not_be_read_is_a_row_and_hides_nobody(tmp_path: Path) -> None:
-    prod = _place("payments", PROD, tmp_path)[1]
+    prod = _region("payments", PROD, tmp_path)[1]
     error = Unreachable("cloudhsm:DescribeClusters", "no answer", "r tries again")
-    dead = _place("sandbox", replace(PROD, region="eu-west-1"), tmp_path, error)[1]
+    dead = _region("sandbox", replace(PROD, region="eu-west-1"), tmp_path, error)[1]
     async with staged(prod, others=[dead]) as stage:
         await stage.sees_line("▒ prod/eu-west-1", "could not be read", "no answer")
         await stage.sees_line("payments", "use1", "3/3")
@@ -94,15 +94,15 @@ async def test_a_region_that_could_not_be_read_is_a_row_and_hides_nobody(tmp_pat
 
 async def test_a_context_that_makes_no_sense_is_a_row_too(tmp_path: Path) -> None:
     broken = UnopenedContext("old", Conflict("context old", "its profile is gone", "hsmctl config check"))
-    async with staged(_place("payments", PROD, tmp_path)[1], closed=[broken]) as stage:
+    async with staged(_region("payments", PROD, tmp_path)[1], closed=[broken]) as stage:
         await stage.sees_line("▒ old", "its profile is gone")
         await stage.sees_line("payments", "3/3")
 
 
 async def test_several_are_named_after_a_command_and_all_regions_by_one_word(tmp_path: Path) -> None:
-    prod, staging = _place("payments", PROD, tmp_path)[1], _place("sandbox", STAGING, tmp_path)[1]
+    prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     elsewhere = Known({("prod", None): prod, ("staging", None): staging, ("prod", "eu-central-1"): staging})
-    async with staged(_place("here", PROD, tmp_path)[1], elsewhere=elsewhere, size=(120, 24)) as stage:
+    async with staged(_region("here", PROD, tmp_path)[1], elsewhere=elsewhere, size=(120, 24)) as stage:
         await stage.enter("context prod,staging,nowhere")
         await stage.settle()
         await stage.sees_line("payments", "prod")
@@ -146,7 +146,7 @@ class Known(OtherContexts):
         return self.known[context, region]
 
 
-def _place(name: str, context: Context, folder: Path, error: HsmctlError | None = None) -> tuple[World, Connection]:
+def _region(name: str, context: Context, folder: Path, error: HsmctlError | None = None) -> tuple[World, Connection]:
     """A lab with one cluster in its own region. AWS returns this cluster, or this error."""
     world = World()
     world.aws.error = error

@@ -135,7 +135,7 @@ async def test_what_was_accused_before_stays_accused_while_it_is_asked_again_and
         await stage.press("s")
         await stage.sees_line("✖ db-kek-003", "2/3")
         world.tokens.held[HSMS[1]].pop(0)
-        world.tokens = stage.app.survey.connection.tokens = SlowTokens(world.tokens.held, HSMS[2], answer)
+        world.tokens = stage.app.session.connection.tokens = SlowTokens(world.tokens.held, HSMS[2], answer)
         await stage.pilot.press("c")
         await stage.sees_line("✖ db-kek-003", "2/3")
         await stage.sees_line("◌ db-kek-000")

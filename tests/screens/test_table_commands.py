@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.places.export import ending, file_name, formatted
+from hsmctl.screens.views.export import ending, file_name, formatted
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table_rows import SortOrder, natural_key, sorted_by
 from support.screens.stage import Stage, opened, staged
@@ -18,7 +18,7 @@ from hsmctl.base.errors import UsageError
 
 def keys(*labels: str) -> World:
     """A lab with these keys on every HSM."""
-    return World(keys=tuple(aes(label, key_id=bytes([place])) for place, label in enumerate(labels)))
+    return World(keys=tuple(aes(label, key_id=bytes([index])) for index, label in enumerate(labels)))
 
 
 async def test_a_table_is_sorted_by_the_next_column_the_named_one_and_the_clicked_one() -> None:

@@ -1,4 +1,4 @@
-"""The places of teams and fleets: locks and operations of other machines, and the conditions of alerts."""
+"""The screens of teams and fleets: locks and operations of other machines, and the conditions of alerts."""
 
 from support.screens.stage import opened, staged
 from support.state.team_world import TeamWorld

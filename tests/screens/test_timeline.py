@@ -6,7 +6,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.places.timeline import parse_time
+from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, NOW, World

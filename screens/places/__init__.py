@@ -1,1 +1,0 @@
-"""The places of the terminal UI, one screen each."""

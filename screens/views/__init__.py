@@ -1,0 +1,1 @@
+"""The screens that `:NAME` opens, and what they share."""

@@ -1,0 +1,82 @@
+"""Values offered by completion for the argument of a `:` command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Protocol
+
+from hsmctl.screens.state.command import ArgumentKind, Situation
+from hsmctl.screens.state.session_group import ALL
+
+if TYPE_CHECKING:
+    from hsmctl.screens.session_app import SessionApp
+    from hsmctl.screens.widgets.table import Table
+
+    from hsmctl.token.rules.key import Key
+
+
+class CompletingScreen(Situation, Protocol):
+    """What completion reads from a screen."""
+
+    path: tuple[str, ...]
+    table: Table[Any]
+
+    @property
+    def hsmctl_app(self) -> SessionApp:
+        """The app."""
+        ...
+
+
+def argument_values(screen: CompletingScreen, takes: ArgumentKind) -> Sequence[str]:
+    """Return all values that an argument of this kind can have on this screen."""
+    match takes:
+        case ArgumentKind.THEME:
+            return sorted(screen.hsmctl_app.available_themes, key=lambda name: (not name.startswith("hsmctl"), name))
+        case ArgumentKind.CLUSTER:
+            return sorted(_clusters(screen))
+        case ArgumentKind.HSM:
+            return sorted(hsm.hsm_id for hsm in screen.cluster.hsms) if screen.cluster else ()
+        case ArgumentKind.COLUMN:
+            return [name.lower() for name in screen.table.rows.names if name]
+        case ArgumentKind.ZONE:
+            return sorted(screen.cluster.subnets) if screen.cluster else ()
+        case ArgumentKind.TIME:
+            return ("1h", "24h", "7d", "30d", f"{screen.session.connection.clock.now():%Y-%m-%dT%H:%M}")
+        case ArgumentKind.SECONDS:
+            return ("5", "15", "30", "60", "off")
+        case ArgumentKind.CONTEXT:
+            return screen.hsmctl_app.elsewhere.contexts()
+        case ArgumentKind.REGION:
+            return (*screen.hsmctl_app.elsewhere.regions(), ALL)
+        case ArgumentKind.FILE:
+            from hsmctl.screens.views.export import FORMATS, file_name
+
+            return [file_name(screen.path, _moment(screen), form) for form in FORMATS]
+        case ArgumentKind.KEY:
+            return sorted({str(key.identity) for key in _keys(screen)})
+        case ArgumentKind.KEY_ID:
+            return sorted({key.identity.key_id.hex() for key in _keys(screen) if key.identity.key_id})
+        case ArgumentKind.TOKEN:
+            hsms = screen.cluster.hsms if screen.cluster else ()
+            return [*(each.name for each in screen.session.connection.context.tokens), *(hsm.hsm_id for hsm in hsms)]
+        case ArgumentKind.CLIENT:
+            return [each.name for each in screen.session.connection.context.clients]
+        case ArgumentKind.BUNDLE:
+            return [f"evidence-{screen.cluster.cluster_id}-{_moment(screen)}.json"] if screen.cluster else ()
+        case _:
+            return ()
+
+
+def _keys(screen: CompletingScreen) -> Iterable[Key]:
+    """The keys that the last check of this cluster found."""
+    judged = screen.session.fleet.check(screen.cluster).judgement if screen.cluster else None
+    return (key for keys in judged.listed.values() for key in keys) if judged else ()
+
+
+def _moment(screen: CompletingScreen) -> str:
+    return f"{screen.session.connection.clock.now():%Y%m%dT%H%M%SZ}"
+
+
+def _clusters(screen: CompletingScreen) -> Iterable[str]:
+    clusters = screen.hsmctl_app.sessions.fleet.clusters or ()
+    return (name for cluster in clusters for name in (cluster.tags.get("Name"), cluster.cluster_id) if name)

@@ -1,0 +1,174 @@
+"""Rows and columns of the fleet screen's tables. Imported with the first answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from itertools import pairwise
+
+from hsmctl.screens.state.cluster_problems import cluster_mark, finding_mark, problems_of
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
+from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.views.check_verdict import result_age, result_cell, result_words
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.state.rules.past_check import USERS
+from hsmctl.status.rules.cluster_findings import RUNNING_STATES
+from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+
+
+def worst_first(clusters: Iterable[Cluster], fleet: FleetState) -> list[Cluster]:
+    """Sort clusters by their worst problem, then by the number of problems."""
+    return sorted(
+        clusters,
+        key=lambda cluster: (
+            rank(cluster_mark(cluster, fleet)),
+            -len(problems_of(cluster, fleet)),
+            cluster_name(cluster),
+        ),
+    )
+
+
+def cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
+    """Return the columns. They read the current data each time they are drawn."""
+
+    def now() -> datetime:
+        return sessions.members[0].connection.clock.now()
+
+    def check(cluster: Cluster) -> SyncCheck:
+        return sessions.fleet.check(cluster)
+
+    def mark(cluster: Cluster) -> Spans:
+        return sign(cluster_mark(cluster, sessions.fleet)), (f" {cluster_name(cluster)}", TextRole.STRONG)
+
+    def why(cluster: Cluster) -> str:
+        return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
+
+    def sync(cluster: Cluster) -> Spans:
+        return result_cell(check(cluster), now()) if cluster.state in RUNNING_STATES else (("–", TextRole.MUTED),)
+
+    return (
+        TableColumn(heading=("CLUSTER",), text=cluster_name, draw=mark, width=10, grows=True),
+        *_origin_columns(sessions),
+        TableColumn(heading=("STATE",), text=lambda cluster: state_word(cluster.state), width=6, grows=True),
+        TableColumn(heading=("HSMS",), text=_hsms, draw=_hsms_drawn, width=5, align_right=True),
+        TableColumn(
+            heading=("SYNC",), text=lambda cluster: result_words(check(cluster)), draw=sync, width=14, grows=True
+        ),
+        TableColumn(
+            heading=("AGE",),
+            text=lambda cluster: result_age(check(cluster), now()),
+            role=TextRole.MUTED,
+            width=6,
+            align_right=True,
+            from_width=100,
+        ),
+        topic_column(sessions, "USERS", StatusTopic.USERS, 5),
+        topic_column(sessions, "KMS", StatusTopic.KMS, 3),
+        topic_column(sessions, "REACH", StatusTopic.REACH, 5),
+        topic_column(sessions, "BACKUP", StatusTopic.BACKUP, 7),
+        TableColumn(heading=("WHY",), text=why, width=12, grows=True, from_width=110),
+    )
+
+
+def problem_columns(found: Sequence[Problem]) -> tuple[TableColumn[Problem], ...]:
+    """Return the columns for problems. A cluster's name is dimmed if the line above has the same."""
+    again = {one.identity for above, one in pairwise(found) if _whose(above) == _whose(one)}
+
+    def origin(problem: Problem) -> Spans:
+        said = TextRole.MUTED if problem.identity in again else TextRole.STRONG
+        return sign(problem.mark), (f" {_whose(problem)}", said)
+
+    return (
+        TableColumn(heading=(f"ATTENTION {len(found)}",), text=_whose, draw=origin, width=11, grows=True),
+        TableColumn(heading=("",), text=lambda problem: problem.text, width=20, grows=True),
+    )
+
+
+def no_problem_line(fleet: FleetState) -> Spans:
+    """Return the line shown without problems; it only says what was really checked."""
+    clusters = fleet.clusters
+    if not clusters:
+        return ()
+    if fleet.awaited:
+        return sign(Mark.PENDING), (f" waiting for {counted(fleet.awaited, 'region')}", TextRole.ACCENT)
+    unchecked = [cluster for cluster in clusters if not fleet.check(cluster).complete]
+    unread = [cluster for cluster in clusters if cluster.cluster_id not in fleet.statuses]
+    if fleet.complete:
+        words = f" nothing needs attention in {counted(len(clusters), 'cluster')}"
+        rest = "" if all(_users_read(each, fleet) for each in clusters) else " · not asked: users and policies"
+        return sign(Mark.REPORTED), (words, TextRole.GOOD), (rest, TextRole.MUTED)
+    if not unchecked:
+        words = f" reading users, backups, network and metrics of {counted(len(unread), 'cluster')}"
+        return sign(Mark.PENDING), (words, TextRole.ACCENT)
+    if any(fleet.check(cluster).running for cluster in unchecked):
+        return sign(Mark.PENDING), (f" checking {counted(len(unchecked), 'cluster')}", TextRole.ACCENT)
+    words = f" {counted(len(unchecked), 'cluster')} of {len(clusters)} not checked; press c to compare keys"
+    return sign(Mark.UNPROVEN), (words, TextRole.MUTED)
+
+
+def _users_read(cluster: Cluster, fleet: FleetState) -> bool:
+    report = fleet.check(cluster).coverage
+    checked = report is not None and report.evidence.users is not None
+    return checked or USERS not in fleet.statuses[cluster.cluster_id].not_asked
+
+
+def _origin_columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:
+    """Return the columns for context and region, if several are shown."""
+
+    def context(cluster: Cluster) -> str:
+        session = sessions.of(cluster)
+        return session.connection.context.name if session else ""
+
+    def region(cluster: Cluster) -> str:
+        return region_word(cluster.region)
+
+    wheres = (
+        TableColumn(heading=("CONTEXT",), text=context, width=8),
+        TableColumn(heading=("REGION",), text=region, width=6),
+    )
+    return wheres[0 if sessions.contexts > 1 else 1 :] if sessions.many else ()
+
+
+def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
+    """Return a column for one topic of `hsmctl status`, with its worst finding."""
+
+    def found(cluster: Cluster) -> StatusFinding | None:
+        told = sessions.fleet.statuses.get(cluster.cluster_id)
+        return told.on(topic) if told else None
+
+    def text(cluster: Cluster) -> str:
+        finding = found(cluster)
+        return finding.brief if finding and finding.brief != "none" else "–"
+
+    def draw(cluster: Cluster) -> Spans:
+        finding = found(cluster)
+        if finding is None or finding.brief == "none":
+            return (("–", TextRole.MUTED),)
+        bad = finding.severity is not StatusSeverity.OK
+        mark = finding_mark(finding)
+        brief = finding.brief if len(finding.brief) <= width - 2 else ""
+        return sign(mark), (f" {brief}", role(mark) if bad and mark is not Mark.UNREADABLE else TextRole.PLAIN)
+
+    return TableColumn(heading=(head,), text=text, draw=draw, width=width, from_width=100 if sessions.many else 78)
+
+
+def _whose(problem: Problem) -> str:
+    return cluster_name(problem.cluster) if problem.cluster else problem.where or "AWS"
+
+
+def _hsms(cluster: Cluster) -> str:
+    """Return the number of active HSMs and of all."""
+    return f"{len(cluster.active_hsms)}/{len(cluster.hsms)}"
+
+
+def _hsms_drawn(cluster: Cluster) -> Spans:
+    whole = len(cluster.active_hsms) == len(cluster.hsms)
+    return ((_hsms(cluster), TextRole.PLAIN if whole else TextRole.WARN),)

@@ -1,0 +1,219 @@
+"""One HSM: what is wrong, plots over time, its audit log as it grows, its network and its clients."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+from functools import partial
+from typing import ClassVar
+
+from hsmctl.screens.state.audit_tail import AuditTail
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.cluster_problems import hsm_mark
+from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command_list import CHECK, DESCRIBE, NET, REMOVE, REPLACE, SESSIONS, SINCE
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.hsm_problem import problems_of_hsm
+from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
+from hsmctl.screens.state.reachability import Reachability
+from hsmctl.screens.state.read_network import read_paths
+from hsmctl.screens.views.base_screen import Description, Location
+from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.hsm_details import client_lines, history_plots, hsm_description
+from hsmctl.screens.views.timeline import parse_time
+from hsmctl.screens.views.timeline_rows import EVENT_COLUMNS, TimelineRow, event_details
+from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
+from hsmctl.screens.widgets.facts import hsm_facts, problem_lines
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.text_window import TextWindow
+from textual import work
+from textual.app import ComposeResult
+from textual.containers import Container
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import lasting
+from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.timeline import Importance
+
+LONGEST = timedelta(days=15)
+"""CloudWatch keeps values of one minute for this time."""
+TAIL_SECONDS = 5.0
+_OWN = (CHECK, SINCE, SESSIONS, REMOVE, REPLACE)
+_ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} reading the audit log", TextRole.ACCENT),),)
+_NONE: tuple[Spans, ...] = (
+    (("No audit log entry in this period. e shows logins, :since 24h goes further back.", TextRole.MUTED),),
+)
+_COLUMNS = (
+    EVENT_COLUMNS[0]._replace(heading=("AUDIT LOG",)),
+    *(column for column in EVENT_COLUMNS if column.name in ("WHO", "WHAT")),
+)
+
+
+class HsmScreen(ClusterBaseScreen):
+    """The screen of one HSM."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
+    BINDINGS = bindings(_OWN)
+    HORIZONTAL_BREAKPOINTS = [(0, "-narrow"), (110, "-roomy")]  # noqa: RUF012 - Textual's
+    reload_seconds = 120.0
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, CHECK, NET, SESSIONS)
+
+    def __init__(self, session: ContextSession, cluster: Cluster, hsm_id: str) -> None:
+        self._hsm_id, self._span, self._sessions = hsm_id, USUAL_SPAN, False
+        self._history: HsmHistory | HsmctlError | None = None
+        self._paths: Reachability | HsmctlError | None = None
+        self._tail = AuditTail()
+        self.plots = Detail(id="plots")
+        self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_ASKING)
+        super().__init__(session, cluster, (hsm_id,), self.entries)
+
+    @property
+    def hsm(self) -> Hsm | None:
+        """The HSM as last seen; None if it is gone."""
+        return next((hsm for hsm in self.cluster.hsms if hsm.hsm_id == self._hsm_id), None)
+
+    @property
+    def selected_id(self) -> str:
+        """The id of the HSM."""
+        return self._hsm_id
+
+    @property
+    def location(self) -> Location:
+        """What leads back to this HSM."""
+        return Location(self.noun, self.cluster, self._hsm_id)
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the metrics were read."""
+        return self._history.until if isinstance(self._history, HsmHistory) else None
+
+    def body(self) -> ComposeResult:
+        """Problems, plots, and the audit log beside or above the network."""
+        yield self.verdict
+        yield self.plots
+        yield Container(self.entries, self.detail, id="below")
+
+    def on_mount(self) -> None:
+        """Read everything, and follow the audit log."""
+        super().on_mount()
+        self.reload()
+        self.set_interval(TAIL_SECONDS, self.follow)
+
+    def show(self) -> None:
+        """Show the current data."""
+        self.verdict.draw(self._verdict)
+        self.plots.draw(self._plots)
+        self.detail.draw(self._detail)
+
+    def reload(self) -> None:
+        """Read metrics, network and audit log, each by itself."""
+        self._read_history()
+        self._read_paths()
+        self._read_log()
+
+    def follow(self) -> None:
+        """Read new entries of the audit log, unless refreshing is paused."""
+        if self.on_top and self.hsmctl_app.every and not self.busy:
+            self._read_log()
+
+    def describe(self, width: int) -> Description | None:
+        """What is wrong with the HSM, and its facts."""
+        return (self._hsm_id, hsm_description(self.cluster, self.hsm, self.fleet, width)) if self.hsm else None
+
+    def action_open(self) -> None:
+        """Show the selected entry of the audit log."""
+        if row := self.entries.current:
+            self.app.push_screen(TextWindow(row.what, event_details(row, 0)))
+
+    def action_refresh(self) -> None:
+        """Read everything again."""
+        super().action_refresh()
+        self.reload()
+
+    def action_sessions(self) -> None:
+        """Show or hide logins and logouts."""
+        self._sessions = not self._sessions
+        self._fill()
+
+    def action_since(self, wanted: str = "") -> None:
+        """Set the period of the plots and the audit log."""
+        now = self.session.connection.clock.now()
+        try:
+            span = now - parse_time(wanted or "1h", now)
+        except UsageError as error:
+            self.warn(error_text(error))
+            return
+        if timedelta(minutes=1) <= span <= LONGEST:
+            self._span, self._tail = span, AuditTail()
+            self.reload()
+        else:
+            self.warn(f"choose a period from 1m to {LONGEST.days}d")
+
+    @property
+    def _since(self) -> datetime:
+        return self.session.connection.clock.now() - self._span
+
+    @work(group="history", exclusive=True)
+    async def _read_history(self) -> None:
+        try:
+            self._history = await call(
+                partial(read_history, self.session.connection, self.cluster, [self._hsm_id], self._since)
+            )
+        except HsmctlError as error:
+            self._history = error
+        self.update_data(self.fleet)
+
+    @work(group="paths", exclusive=True)
+    async def _read_paths(self) -> None:
+        try:
+            self._paths = await read_paths(self.session.connection, self.cluster)
+        except HsmctlError as error:
+            self._paths = error
+        self.detail.update()
+
+    @work(group="audit", exclusive=True)
+    async def _read_log(self) -> None:
+        read = partial(
+            self._tail.continued, self.session.connection, self._cluster.cluster_id, self._hsm_id, self._since
+        )
+        try:
+            self._tail = await call(read)
+        except HsmctlError as error:
+            self._tail = self._tail._replace(gap=f"the audit log is UNKNOWN: {error}")
+        self._fill()
+
+    def _fill(self) -> None:
+        events = (each for each in self._tail.events if self._sessions or each.weight is not Importance.SESSION)
+        self.entries.set_empty_text(((),) if self._tail.gap else _NONE)
+        self.entries.show([TimelineRow(fold=EventGroup((each,))) for each in events])
+        self.verdict.update()
+
+    def _verdict(self, room: Size) -> list[Spans]:
+        hsm, cluster = self.hsm, self.cluster
+        if hsm is None:
+            return note_lines(
+                sign(Mark.ATTENTION), f"{self._hsm_id} is no longer in the cluster; t shows why", room.width
+            )
+        state = f"{hsm.hsm_id} is {hsm.state.upper()} in {hsm.zone} · plots of the last {lasting(self._span)}"
+        lines = problem_lines(problems_of_hsm(cluster, hsm.hsm_id, self.fleet), room.width)
+        lines += note_lines(sign(hsm_mark(hsm, cluster, self.fleet)), state, room.width)
+        return lines + (note_lines(sign(Mark.UNREADABLE), self._tail.gap, room.width) if self._tail.gap else [])
+
+    def _plots(self, room: Size) -> list[Spans]:
+        return (
+            history_plots(self._history, room)
+            if self._history
+            else note_lines(sign(Mark.PENDING), "reading CloudWatch")
+        )
+
+    def _detail(self, room: Size) -> list[Spans]:
+        if self.hsm is None:
+            return []
+        facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("id", "state", "type")]
+        facts += [("VPC", self.cluster.vpc_id), ("security group", self.cluster.security_group)]
+        clients = client_lines(self._paths, self._hsm_id, room.width)
+        return [*clients, ((" NETWORK", TextRole.STRONG),), *fact_lines(facts, room.width)]

@@ -1,0 +1,252 @@
+"""Initialize a cluster step by step: each step shows what it does, what to check and what was found.
+
+The progress is read from AWS and from the files saved on this machine. So leaving and coming back, even in another
+process, continues at the same step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import ClassVar
+
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.command import UiCommand, form_command
+from hsmctl.screens.state.command_list import DESCRIBE, HELP, LINE, NET, OPEN, OPERATION
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.views.base_screen import Description
+from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
+from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.initialization_steps import (
+    STANDS,
+    STEP_VIEWS,
+    StepView,
+    current_step,
+    step_lines,
+    step_mark,
+    step_result,
+)
+from hsmctl.screens.views.recent_events import interrupted_operations, interruption_lines
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.widgets.facts import error_details
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.table import Table
+from textual import work
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.change.rules.operation import Operation
+from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.initialization.initialization import Initializations
+from hsmctl.state.rules.initialization import Initialization
+
+_OWN = (
+    form_command("first_hsm", "create the first HSM", "hsm", "add"),
+    form_command("csr", "save the CSR and certificates of the HSM", "cluster", "init", "csr"),
+    form_command("verify", "verify the HSM's certificates against the root certificates", "cluster", "init", "verify"),
+    form_command("sign", "sign the CSR with your CA", "cluster", "init", "sign"),
+    form_command("submit", "initialize the cluster with the signed certificate", "cluster", "init", "submit"),
+    form_command("activate", "activate the cluster: set the first admin's password", "cluster", "activate"),
+    form_command("configure", "tell a client host the HSM's address", "client", "configure"),
+    form_command("install_ca", "install the cluster's CA certificate on a client host", "client", "install-ca"),
+    form_command("run", "do all remaining steps up to initialization", "cluster", "init", "run"),
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InitializationState:
+    """How far the initialization is."""
+
+    standing: InitializationStatus
+    initialization: Initialization
+    transcript: tuple[str, ...]
+    interrupted: tuple[Operation, ...]
+    """Interrupted operations of this cluster."""
+    at: datetime
+
+
+class InitializationScreen(ClusterBaseScreen):
+    """The initialization of one cluster."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
+    reload_seconds = 30.0
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, NET, LINE, HELP)
+
+    def __init__(self, session: ContextSession, cluster: Cluster) -> None:
+        self._known: InitializationState | None = None
+        self._error: HsmctlError | None = None
+        self._seen: object = None
+        """The cluster and changes at the time of the last reading."""
+        self.steps: Table[StepView] = Table(self._columns(), lambda rung: rung.number, id="steps")
+        super().__init__(session, cluster, ("ceremony",), self.steps)
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the progress was read."""
+        return self._known.at if self._known else None
+
+    @property
+    def selected_id(self) -> str | None:
+        """The fingerprint to compare now."""
+        if self._known is None:
+            return None
+        initialization = self._known.initialization
+        return initialization.signed_sha256 or initialization.csr_sha256 or self._cluster.cluster_id
+
+    def on_mount(self) -> None:
+        """Read the progress."""
+        super().on_mount()
+        self.steps.show(STEP_VIEWS)
+        self.verdict.draw(lambda room: self._verdict(room.width))
+
+    def update_data(self, fleet: FleetState) -> None:
+        """Read the progress again when the cluster or a running change has changed."""
+        super().update_data(fleet)
+        seen = (self.cluster, [(run.operation_id, run.done, run.running) for run in fleet.runs])
+        if seen != self._seen:
+            self._seen = seen
+            self.read()
+
+    def describe(self, width: int) -> Description | None:
+        """The selected step with the transcript so far, or the error."""
+        if self._known is None:
+            return error_details(self._error) if self._error else None
+        rung = self.steps.current or STEP_VIEWS[0]
+        log: list[Spans] = [((line, TextRole.MUTED),) for line in self._known.transcript]
+        return rung.title, [*self._evidence(rung, width), (), *log]
+
+    def form_values(self, form: Form) -> FieldValues | None:
+        """Fill in the cluster, and 1 as the number of HSMs to create."""
+        known = dict(super().form_values(form) or {})
+        return known | ({"count": ("1",)} if form.path == ("hsm", "add") else {})
+
+    def action_open(self) -> None:
+        """Open the form of the current step; show details for any other step."""
+        rung = self.steps.current
+        if self._known is None or rung is None or rung.number != self._now:
+            self.action_describe()
+        elif self._known.standing.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED):
+            self.warn(f"wait for this step: {self._known.standing.next}")
+        elif not self.session.arming.armed:
+            self.warn(f"changes are not allowed; type :arm, then enter opens :{rung.command}")
+        else:
+            self.action_form(rung.command)
+
+    def action_refresh(self) -> None:
+        """Ask AWS again."""
+        super().action_refresh()
+        self.read()
+
+    def reload(self) -> None:
+        """Read the progress again."""
+        self.read()
+
+    @work(group="ceremony", exclusive=True)
+    async def read(self) -> None:
+        """Read the progress in the background and move the cursor to the current step."""
+        before = self._now
+        try:
+            self._known, self._error = await call(self._ask), None
+        except HsmctlError as error:
+            self._error = error
+        if self._now != before:
+            self.steps.select(min(max(1, self._now), len(STEP_VIEWS)))
+        self.steps.redraw()
+        self.verdict.refresh(layout=True)
+        self.detail.draw(self._detail)
+        self.update_header()
+
+    @property
+    def _now(self) -> int:
+        """The number of the current step; 0 if unknown."""
+        return current_step(self._known.standing, self._known.initialization) if self._known else 0
+
+    def _ask(self) -> InitializationState:
+        connection, cluster = self.session.connection, self.cluster
+        service, name = connection.use(Initializations), cluster.cluster_id
+        return InitializationState(
+            standing=service.standing(cluster),
+            initialization=service.connection.initializations.load(name),
+            transcript=service.connection.initializations.transcript(name),
+            interrupted=interrupted_operations(connection, name, self.session.fleet.runs),
+            at=connection.clock.now(),
+        )
+
+    def _verdict(self, width: int) -> list[Spans]:
+        """The state of the cluster, then running and interrupted changes."""
+        if self._error is not None:
+            return note_lines(sign(Mark.UNREADABLE), f"{self._error} · press d for details", width)
+        if self._known is None:
+            return [((f" {Mark.PENDING.glyph} reading the state of the initialization", TextRole.ACCENT),)]
+        standing, cluster = self._known.standing, self.cluster
+        good = Mark.REPORTED if standing.stage is InitializationStep.ACTIVE else Mark.ATTENTION
+        sign_of = Mark.BAD if standing.critical else good
+        lines = note_lines(
+            sign(sign_of),
+            f"{cluster.cluster_id} is {cluster.state.upper()}: {standing.critical or STANDS[standing.stage]}",
+            width,
+        )
+        lines += change_lines(self.session.fleet.runs, cluster)
+        lines += interruption_lines(self._known.interrupted, width)
+        return lines
+
+    def _evidence(self, rung: StepView, width: int) -> Iterator[Spans]:
+        known = self._known
+        return step_lines(rung, known.initialization, width, done=rung.number < self._now) if known else iter(())
+
+    def _detail(self, room: Size) -> list[Spans]:
+        rung = self.steps.current
+        if rung is None or self._known is None:
+            return []
+        lines = list(self._evidence(rung, room.width))
+        if rung.number == self._now:
+            lines += [(), *self._next(rung, self._known.standing, room.width)]
+        lines += [(), *certificate_lines(self.cluster)]
+        said = self._known.transcript[-max(0, room.height - len(lines) - 2) :] if room.height > len(lines) + 2 else ()
+        if said:
+            lines += [(), ((" TRANSCRIPT", TextRole.STRONG),), *(((f" {line}", TextRole.MUTED),) for line in said)]
+        return lines
+
+    def _next(self, rung: StepView, standing: InitializationStatus, width: int) -> list[Spans]:
+        """How to do the step here, and with which shell command."""
+        armed = self.session.arming.armed
+        here = (
+            "press enter to open the form" if armed else f"type :arm to allow changes, then enter opens :{rung.command}"
+        )
+        kept = standing.stage is not InitializationStep.CSR or rung.command != "csr"
+        command = standing.next if kept else f"hsmctl cluster init csr {self._cluster.cluster_id}"
+        return [*note_lines(("▸", TextRole.ACCENT), here, width), *note_lines(("or", TextRole.MUTED), command, width)]
+
+    def _columns(self) -> tuple[TableColumn[StepView], ...]:
+        def drawn(rung: StepView) -> Spans:
+            known = self._known
+            found = step_mark(rung, known.standing, known.initialization) if known else None
+            now = found is not None and rung.number == self._now
+            return (
+                sign(found) if found else (" ", TextRole.PLAIN),
+                (
+                    f" {rung.number}  {rung.title}",
+                    TextRole.STRONG if now else TextRole.PLAIN if found else TextRole.MUTED,
+                ),
+            )
+
+        def told(rung: StepView) -> str:
+            return step_result(rung, self._known.standing, self._known.initialization) if self._known else ""
+
+        return (
+            TableColumn(heading=("STEP",), text=lambda rung: rung.title, draw=drawn, width=36),
+            TableColumn(heading=("EVIDENCE",), text=told, role=TextRole.MUTED, width=20, grows=True),
+            TableColumn(
+                heading=("COMMAND",),
+                text=lambda rung: f":{rung.command}",
+                role=TextRole.ACCENT,
+                width=10,
+                from_width=90,
+            ),
+        )

@@ -1,0 +1,285 @@
+"""The lab: its HSM processes, faults and scenarios. The effects show on the other screens.
+
+No `:arm` is needed here, because the lab contains no real cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from typing import ClassVar
+
+from hsmctl.screens.session_app import SessionApp
+from hsmctl.screens.state.background_threads import call, stream
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
+from hsmctl.screens.state.command_list import CLEAR, FILTER, HELP, INJECT, LINE, PLAY, REFRESH
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.lab_topology import LabState, active_fault_lines, fault_kind_lines, node_mark, topology_lines
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import fact_lines, side_by_side
+from hsmctl.screens.widgets.facts import error_lines
+from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, sign
+from hsmctl.screens.widgets.table import Table
+from textual import work
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode
+
+LAB_SECONDS = 30.0
+"""Time limit for a request to the lab."""
+
+_ROOMY = 150
+"""Width from which the kinds of faults are shown beside the lab."""
+_ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} reading the lab", TextRole.ACCENT),),)
+_NONE: tuple[Spans, ...] = (
+    (("No lab is running.", TextRole.STRONG),),
+    (("hsmctl lab up", TextRole.ACCENT), ("  starts one on this machine", TextRole.MUTED)),
+)
+
+
+_EMPTY: tuple[Spans, ...] = (
+    (("The lab has no HSM yet.", TextRole.STRONG),),
+    ((":fleet", TextRole.ACCENT), ("  then :arm, :create and :ceremony make a cluster", TextRole.MUTED)),
+)
+
+
+class LabScreen(BaseScreen):
+    """The lab's HSMs and faults."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, INJECT, CLEAR, PLAY)
+    BINDINGS = bindings([INJECT, CLEAR, PLAY])
+    reload_seconds = 5.0
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, REFRESH, FILTER, LINE, HELP)
+
+    def __init__(self, session: ContextSession) -> None:
+        self._world: LabState | None = None
+        self._error: HsmctlError | None = None
+        self._said: tuple[str, ...] = ()
+        """Messages of the running scenario."""
+        self._at: datetime | None = None
+        self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes", empty=_ASKING)
+        super().__init__(session, ("fleet", "lab"), self.nodes)
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster of the selected HSM."""
+        node = self.nodes.current
+        return self.session.fleet.cluster(node.cluster_id) if node else None
+
+    @property
+    def selected_id(self) -> str | None:
+        """The id of the selected HSM."""
+        return self.nodes.current.hsm_id if self.nodes.current else None
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the list was read."""
+        return self._at
+
+    def body(self) -> ComposeResult:
+        """HSM processes and details."""
+        yield self.nodes
+        yield self.detail
+
+    def on_mount(self) -> None:
+        """Read the state of the lab."""
+        super().on_mount()
+        self.read()
+
+    def arguments(self, takes: ArgumentKind) -> list[str]:
+        """Offer faults, active faults and scenarios for completion."""
+        world = self._world
+        if world is not None and takes is ArgumentKind.FAULT:
+            return [kind.name for kind in world.kinds]
+        if world is not None and takes is ArgumentKind.IN_FORCE:
+            return [*(fault.fault_id for fault in world.faults), "all"]
+        if world is not None and takes is ArgumentKind.SCENARIO:
+            return list(world.scenarios)
+        return list(super().arguments(takes))
+
+    def cluster_values(self, form: Form) -> FieldValues:
+        """Fill in nothing for a fault that is typed with options: not every fault concerns an HSM."""
+        return {} if form.path[0] == "lab" else super().cluster_values(form)
+
+    def describe(self, width: int) -> Description | None:
+        """The lab's folder, address and options, and all kinds of faults."""
+        if self._world is None:
+            return None
+        status = self._world.status
+        told = [("folder", status.folder), ("endpoint", status.endpoint_url or ""), ("process", str(status.pid or ""))]
+        host = status.client_host
+        told += [("client host", f"{host.name} {host.state} {host.address}:{host.port}")] if host else []
+        told += sorted(status.env.items())
+        kinds = [(kind.name, kind.says) for kind in self._world.kinds]
+        return "lab", [*fact_lines(told, width), (), ((" FAULTS", TextRole.STRONG),), *fact_lines(kinds)]
+
+    def action_refresh(self) -> None:
+        """Read the lab and its emulated AWS again."""
+        super().action_refresh()
+        self.read()
+
+    def reload(self) -> None:
+        """Read the lab again."""
+        self.read()
+
+    async def action_inject(self, words: str = "") -> None:
+        """Inject a fault at the selected HSM; after its name, the key, user or region it concerns."""
+        if self._world is None:
+            self.warn("the lab has not answered yet")
+            return
+        if any(word.startswith("-") for word in words.split()):
+            await self.perform(INJECT._replace(form=("lab", "fault", "inject")), words)
+            return
+        name, *about = words.split()[:2] or [""]
+        kind = next((kind for kind in self._world.kinds if kind.name == name), None)
+        if kind is None:
+            await self.ask_line("inject ")
+        else:
+            fault = self._fault(kind, about[0] if about else None)
+            self.bend(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
+
+    async def action_clear(self, fault_id: str = "") -> None:
+        """Clear one fault, or all."""
+        if not fault_id:
+            await self.ask_line("clear ")
+            return
+        wanted = None if fault_id == "all" else fault_id
+        self.bend(lambda: f"cleared {counted(len(self.session.connection.use(LabProgram).clear(wanted)), 'fault')}")
+
+    async def action_play(self, name: str = "") -> None:
+        """Play a scenario."""
+        if name:
+            self.app.run_worker(self._play(name, self.hsmctl_app), group="play", exclusive=True)
+        else:
+            await self.ask_line("play ")
+
+    @work(group="lab", exclusive=True)
+    async def read(self) -> None:
+        """Read the lab in the background."""
+        try:
+            self._world, self._error = await self._ask(), None
+            self._at = self.session.connection.clock.now()
+        except HsmctlError as error:
+            self._error = error
+        self._show()
+
+    @work(group="bend")
+    async def bend(self, change: Callable[[], str]) -> None:
+        """Change the lab, show what was done, and refresh everything."""
+        try:
+            self.notify(await call(change, seconds=LAB_SECONDS), markup=False)
+        except HsmctlError as error:
+            self.warn(f"{error}; {error.hint}")
+        self.hsmctl_app.look_anew()
+
+    async def _play(self, name: str, app: SessionApp) -> None:
+        """Play a scenario and show its messages as they arrive. It continues when this screen is closed."""
+        self._said = ()
+        try:
+            async for batch in stream(lambda: self._played(name)):
+                self._said = (*self._said, *(line for text in batch for line in text.splitlines()))
+                app.look_anew()
+        except HsmctlError as error:
+            app.notify(error_text(error), severity="warning", markup=False)
+
+    async def _ask(self) -> LabState:
+        """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
+        lab, known = self.session.connection.use(LabRunner), self._world
+        status, kinds, names = await asyncio.gather(
+            call(lab.status, seconds=LAB_SECONDS),
+            call(lambda: known.kinds if known else lab.use(LabProgram).kinds(), seconds=LAB_SECONDS),
+            call(lambda: known.scenarios if known else tuple(lab.use(LabProgram).scenarios()), seconds=LAB_SECONDS),
+        )
+        return LabState(status=status, faults=status.faults, kinds=kinds, scenarios=names)
+
+    def _played(self, name: str) -> Iterator[str]:
+        from hsmctl.lab_client.scenario import parse
+
+        lab = self.session.connection.use(LabRunner)
+        scripts = lab.use(LabProgram).scenarios()
+        if name not in scripts:
+            raise UsageError(f"scenario {name}", f"it does not exist; known: {', '.join(scripts)}", ":play NAME")
+        yield from lab.scenarios().play(parse(scripts[name]))
+
+    def _fault(self, kind: LabFaultKind, about: str | None) -> LabFault:
+        node = self.nodes.current
+        return LabFault(
+            name=kind.name,
+            hsm=node.hsm_id if node and "hsm" in kind.takes else None,
+            key=about if "key" in kind.takes else None,
+            user=about if "user" in kind.takes else None,
+            region=about if "region" in kind.takes else None,
+        )
+
+    def _show(self) -> None:
+        nodes = self._world.status.nodes if self._world else ()
+        self.nodes.set_empty_text(_EMPTY if self._world and self._world.status.running else _NONE)
+        if self._error is not None:
+            self.nodes.set_empty_text(error_lines(self._error, self.size.width))
+        self.nodes.show(sorted(nodes, key=lambda node: (rank(node_mark(node)), node.zone, node.hsm_id)))
+        self.detail.draw(self._detail)
+
+    def _detail(self, room: Size) -> list[Spans]:
+        """The lab with its active faults, messages of the scenario, and the kinds of faults."""
+        world = self._world
+        if world is None:
+            return []
+        wide = room.width >= _ROOMY
+        width = room.width * 3 // 5 if wide else room.width
+        lines = [*topology_lines(world, width), (), *active_fault_lines(world, self.session.connection.clock.now())]
+        if self._said:
+            lines += [(), ((" SCENARIO", TextRole.STRONG),), *(((f" {text}", TextRole.PLAIN),) for text in self._said)]
+        if wide:
+            return side_by_side(lines, fault_kind_lines(world, room.height), width)
+        return [*lines, (), *fault_kind_lines(world, room.height - len(lines) - 1)]
+
+    def _columns(self) -> tuple[TableColumn[LabNode], ...]:
+        def mark(node: LabNode) -> Spans:
+            return sign(node_mark(node)), (f" {node.hsm_id}", TextRole.STRONG)
+
+        def zone(node: LabNode) -> str:
+            nodes = self._world.status.nodes if self._world else ()
+            return zone_names(each.zone for each in nodes).get(node.zone, node.zone)
+
+        return (
+            TableColumn(heading=("HSM",), text=lambda node: node.hsm_id, draw=mark, width=19),
+            TableColumn(heading=("ZONE",), text=zone, width=6),
+            TableColumn(heading=("PROCESS",), text=lambda node: node.state, width=12),
+            TableColumn(heading=("ADDRESS",), text=lambda node: node.address, width=14),
+            TableColumn(
+                heading=("PID",), text=_process, role=TextRole.MUTED, width=8, align_right=True, from_width=112
+            ),
+            TableColumn(
+                heading=("MEMORY",), text=_memory, role=TextRole.MUTED, width=9, align_right=True, from_width=112
+            ),
+            TableColumn(
+                heading=("WAITING",),
+                text=lambda node: str(node.waiting or ""),
+                width=7,
+                align_right=True,
+                from_width=112,
+            ),
+            TableColumn(
+                heading=("FAULTS",), text=lambda node: " ".join(node.faults), role=TextRole.BAD, width=12, grows=True
+            ),
+        )
+
+
+def _process(node: LabNode) -> str:
+    return str(node.pid or "–")
+
+
+def _memory(node: LabNode) -> str:
+    return f"{node.pss_kib / 1024:.1f} MiB" if node.pss_kib else "–"

@@ -1,0 +1,140 @@
+"""The alerts that hsmctl ships for Prometheus, with the findings that meet their conditions now."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import ClassVar
+
+from hsmctl.screens.state.command import UiCommand, form_command
+from hsmctl.screens.state.command_list import DESCRIBE
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import fact_lines
+from hsmctl.screens.widgets.facts import Fact
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.table import Table
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.status.rules.alerts import FINDING_ALERTS, FindingAlert
+from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
+from hsmctl.status.rules.unfinished import named_by
+
+FILES = tuple(
+    form_command(name, f"show or save {what}", "metrics", name, changes=False)
+    for name, what in (
+        ("rules", "the alert rules for Prometheus"),
+        ("targets", "the target list for Prometheus"),
+        ("dashboard", "the dashboard for Grafana"),
+        ("container", "the container file of an exporter"),
+    )
+)
+_WORST_FIRST = (Mark.BAD, Mark.ATTENTION, Mark.UNREADABLE, Mark.REPORTED)
+
+
+@dataclass(frozen=True, slots=True)
+class AlertCondition:
+    """An alert and the findings that meet its condition, each with the name of its cluster."""
+
+    alert: FindingAlert
+    met: tuple[tuple[str, StatusFinding], ...]
+    unknown: bool
+    """Whether something that the alert is about was not read."""
+
+    @property
+    def mark(self) -> Mark:
+        """Its symbol."""
+        if any(finding.severity is StatusSeverity.CRITICAL for _, finding in self.met):
+            return Mark.BAD
+        return Mark.ATTENTION if self.met else Mark.UNREADABLE if self.unknown else Mark.REPORTED
+
+    @property
+    def state(self) -> str:
+        """Whether the condition is met."""
+        return counted(len(self.met), "finding") if self.met else "unknown" if self.unknown else "not met"
+
+
+COLUMNS: tuple[TableColumn[AlertCondition], ...] = (
+    TableColumn(heading=("ALERT",), text=lambda each: each.alert.name, width=25),
+    TableColumn(
+        heading=("CONDITION",),
+        text=lambda each: each.state,
+        draw=lambda each: (sign(each.mark), (f" {each.state}", TextRole.PLAIN)),
+        sort_key=lambda each: _WORST_FIRST.index(each.mark),
+        width=13,
+    ),
+    TableColumn(heading=("FIRES IF",), text=lambda each: each.alert.summary, role=TextRole.MUTED, width=24, grows=True),
+)
+
+
+class MetricsScreen(BaseScreen):
+    """The alerts about the clusters of one context and region."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *FILES)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, *FILES[:2])
+
+    def __init__(self, session: ContextSession) -> None:
+        self.alerts: Table[AlertCondition] = Table(COLUMNS, lambda each: each.alert.name, id="alerts")
+        super().__init__(session, ("fleet", "metrics"), self.alerts)
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the status was read."""
+        return self.fleet.status_read_at
+
+    @property
+    def selected_id(self) -> str | None:
+        """The name of the selected alert."""
+        return self.alerts.current.alert.name if self.alerts.current else None
+
+    def body(self) -> ComposeResult:
+        """Alerts and details."""
+        yield self.alerts
+        yield self.detail
+
+    def show(self) -> None:
+        """Show the alerts, worst first."""
+        found = (_condition(alert, self.fleet) for alert in FINDING_ALERTS)
+        self.alerts.show(sorted(found, key=lambda each: _WORST_FIRST.index(each.mark)))
+        self.detail.draw(self._detail)
+
+    def describe(self, width: int) -> Description | None:
+        """The selected alert in full."""
+        found = self.alerts.current
+        return (found.alert.name, fact_lines(_facts(found), width)) if found else None
+
+    def _detail(self, room: Size) -> list[Spans]:
+        return fact_lines(_facts(self.alerts.current), room.width) if self.alerts.current else []
+
+
+def _finding(work: Problem) -> StatusFinding:
+    severity = StatusSeverity.WARNING if work.mark is Mark.ATTENTION else StatusSeverity.UNKNOWN
+    return StatusFinding(topic=StatusTopic.OPERATION, severity=severity, brief=work.brief, says=work.text, fix=work.fix)
+
+
+def _condition(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
+    found = [(cluster_name(each.cluster), finding) for each in fleet.statuses.values() for finding in each.findings]
+    named = named_by(fleet.statuses.values())
+    found += [(each.where, _finding(each)) for each in fleet.unfinished if each.about not in named]
+    unread = fleet.clusters is None or any(each.cluster_id not in fleet.statuses for each in fleet.clusters)
+    unknown = any(each.topic in alert.topics and each.severity is StatusSeverity.UNKNOWN for _, each in found)
+    met = tuple((name, finding) for name, finding in found if alert.matches(finding))
+    return AlertCondition(alert, met, unread or unknown or bool(fleet.error or fleet.status_error))
+
+
+def _facts(condition: AlertCondition) -> Iterator[Fact]:
+    alert = condition.alert
+    for name, finding in condition.met:
+        yield "now", f"{name}: {finding.says}"
+    yield "fires if", f"{alert.summary}, for {alert.after}"
+    for severity in alert.severities:
+        yield "query", alert.expression(severity)
+    yield "runbook", "hsmctl help runbook"

@@ -1,0 +1,257 @@
+"""Operations started here or from the command line, with the steps and the log of the selected one."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import ClassVar
+
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, RESUME
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.operation_details import OperationEntry, log_lines, operation_facts, state_lines, step_lines
+from hsmctl.screens.views.plan_change import confirm_and_resume
+from hsmctl.screens.widgets.column import TableColumn, wrap_spans
+from hsmctl.screens.widgets.confirm_window import plan_lines as plan_lines
+from hsmctl.screens.widgets.detail import fact_lines, side_by_side
+from hsmctl.screens.widgets.facts import error_details, error_lines
+from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.text_window import TextWindow
+from textual import work
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.app.left_behind import LeftBehind, left_behind_lines
+from hsmctl.app.plans import leaves_behind
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age
+from hsmctl.change.rules.operation import Operation, OperationState
+
+_NONE: tuple[Spans, ...] = (
+    (("Nothing was changed from this machine yet.", TextRole.STRONG),),
+    (("This screen lists all changes with their steps and progress.", TextRole.MUTED),),
+    (
+        (":arm", TextRole.ACCENT),
+        ("  allows changes for 10 minutes; then use :add and :remove on a cluster", TextRole.MUTED),
+    ),
+)
+
+
+_FRAME = 14
+"""Columns that a window takes beside its text."""
+_ROOMY = 110
+"""Width from which facts are shown beside the steps."""
+
+
+class OperationScreen(BaseScreen):
+    """The list of operations."""
+
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
+    BINDINGS = bindings([RESUME, ABANDON])
+    reload_seconds = 5.0
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, RESUME, FILTER)
+
+    def __init__(self, session: ContextSession) -> None:
+        self._journaled: tuple[Operation, ...] = ()
+        self._elsewhere: dict[str, str] = {}
+        self._error: HsmctlError | None = None
+        self._at: datetime | None = None
+        self.operations: Table[OperationEntry] = Table(self._columns(), lambda line: line.operation_id, id="operations")
+        super().__init__(session, ("fleet", "operation"), self.operations)
+
+    @property
+    def current(self) -> Operation | None:
+        """The selected operation, if it is interrupted."""
+        line = self.operations.current
+        return line.journaled if line is not None and line.interrupted else None
+
+    @property
+    def selected_id(self) -> str | None:
+        """The id of the selected operation."""
+        return self.operations.current.operation_id if self.operations.current else None
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the list was read."""
+        return self._at
+
+    def body(self) -> ComposeResult:
+        """Operations and details."""
+        yield self.operations
+        yield self.detail
+
+    def on_mount(self) -> None:
+        """Read the journal."""
+        super().on_mount()
+        self.read()
+
+    def show(self) -> None:
+        """Combine running changes with the journal, newest first."""
+        self.operations.set_empty_text(_NONE if self._error is None else error_lines(self._error, self.size.width))
+        self.operations.show(self._lines())
+        self.detail.draw(self._detail)
+
+    def tick(self) -> None:
+        """Update the ages in the table too."""
+        super().tick()
+        if self.on_top:
+            self.table.redraw()
+            self.detail.update()
+
+    def action_refresh(self) -> None:
+        """Read the journal again."""
+        self.read()
+
+    def reload(self) -> None:
+        """Read the journal again."""
+        self.read()
+
+    @work(group="journal", exclusive=True)
+    async def read(self) -> None:
+        """Read the operations in the background."""
+        try:
+            (self._journaled, self._elsewhere), self._error = await call(self._operations), None
+            self._at = self.session.connection.clock.now()
+        except HsmctlError as error:
+            self._error = error
+        self.show()
+
+    def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
+        """All operations, and by id where those run that this process does not run."""
+        service = self.session.connection.operations
+        found = service.all()
+        return found, {
+            each.operation_id: service.running_by(each) for each in found if service.holder(each) != os.getpid()
+        }
+
+    def describe(self, width: int) -> Description | None:
+        """The operation's plan, or its error."""
+        line = self.operations.current
+        if line is None:
+            return None
+        if line.run is not None and line.run.error is not None:
+            return error_details(line.run.error)
+        lines = list(plan_lines(line.plan, width))
+        if line.journaled and (line.interrupted or line.journaled.state is OperationState.ABANDONED):
+            first = (("If it is abandoned:", TextRole.MUTED),) if line.interrupted else ()
+            lines += [
+                (),
+                first,
+                *_left_lines(leaves_behind(self.session.connection, line.journaled, ask_aws=False), width),
+            ]
+        return line.plan.title, lines
+
+    def action_resume(self, name: str = "") -> None:
+        """Resume the named operation, or the selected one."""
+        if name and not self.operations.select(name):
+            self.warn(f"there is no operation {name}")
+        elif self.current is None:
+            self.warn("only an interrupted operation can be resumed")
+        else:
+            confirm_and_resume(self, self.current)
+
+    def action_abandon(self, reason: str = "") -> None:
+        """Close the selected operation without finishing it."""
+        if self.current is None or not reason:
+            self.warn("select an interrupted operation and type :abandon REASON")
+        else:
+            self.abandon(self.current, reason)
+
+    @work(group="journal")
+    async def abandon(self, operation: Operation, reason: str) -> None:
+        """Record in the journal that the operation is abandoned, and show what it leaves behind."""
+        connection = self.session.connection
+        try:
+            closed = await call(lambda: connection.operations.abandon(operation.operation_id, reason))
+            left = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
+            lines = _left_lines(left, min(self.size.width, _ROOMY) - _FRAME)
+            self.app.push_screen(TextWindow(f"abandoned: {closed.plan.title}", lines))
+        except HsmctlError as error:
+            self.warn(error_text(error))
+        self.hsmctl_app.look_anew()
+
+    def _lines(self) -> list[OperationEntry]:
+        account, journaled = self.session.fleet.account, {each.operation_id: each for each in self._journaled}
+        # A resumed operation ran more than once: the last run has the current state.
+        runs = {run.operation_id or f"{run.began.isoformat()} {run.plan.title}": run for run in self.session.fleet.runs}
+        lines = [
+            OperationEntry(
+                operation_id=name,
+                plan=run.plan,
+                run=run,
+                journaled=journaled.pop(run.operation_id, None),
+            )
+            for name, run in runs.items()
+        ]
+        # All contexts share the journal: skip operations of other accounts.
+        ours = [each for each in journaled.values() if not account or each.plan.account in ("", account)]
+        lines += [OperationEntry(operation_id=each.operation_id, plan=each.plan, journaled=each) for each in ours]
+        lines = [replace(line, elsewhere=self._elsewhere.get(line.operation_id, "")) for line in lines]
+        return sorted(lines, key=lambda line: (not line.running, not line.interrupted, -_seconds(line.began)))
+
+    def _detail(self, room: Size) -> list[Spans]:
+        line = self.operations.current
+        if line is None:
+            return []
+        wide = room.width >= _ROOMY
+        width = room.width * 3 // 5 if wide else room.width
+        armed, now = self.session.arming.armed, self.session.connection.clock.now()
+        told = list(state_lines(line, armed=armed, width=width))
+        told += [*([()] if told else []), *step_lines(line, now), ()]
+        said = list(log_lines(line))[-max(1, room.height - len(told)) :]
+        if wide:
+            return side_by_side([*told, *said], fact_lines(operation_facts(line), room.width - width), width)
+        return [*told, *(said or fact_lines(operation_facts(line), room.width))]
+
+    def _columns(self) -> tuple[TableColumn[OperationEntry], ...]:
+        def began(line: OperationEntry) -> str:
+            return age(self.session.connection.clock.now(), line.began)
+
+        return (
+            TableColumn(
+                heading=("OPERATION",),
+                text=lambda line: line.plan.title,
+                draw=lambda line: (sign(line.mark), (f" {line.plan.title}", TextRole.STRONG)),
+                width=30,
+                grows=True,
+            ),
+            TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state, width=10),
+            TableColumn(
+                heading=("STEPS",), text=lambda line: f"{line.done}/{len(line.plan.steps)}", width=6, align_right=True
+            ),
+            TableColumn(
+                heading=("AGE",),
+                text=began,
+                sort_key=lambda line: -_seconds(line.began),
+                role=TextRole.MUTED,
+                width=6,
+                align_right=True,
+            ),
+            TableColumn(
+                heading=("ID",), text=lambda line: line.known_as, role=TextRole.MUTED, width=26, from_width=110
+            ),
+        )
+
+
+def _left_lines(things: Sequence[LeftBehind], width: int) -> list[Spans]:
+    """Commands are indented most, and stand out."""
+    return [
+        wrapped
+        for text in left_behind_lines(things)
+        for wrapped in wrap_spans(((text, TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN),), width)
+    ]
+
+
+def _state(line: OperationEntry) -> Spans:
+    return ((line.state, TextRole.PLAIN if line.mark is Mark.REPORTED else role(line.mark)),)
+
+
+def _seconds(moment: datetime | None) -> float:
+    return moment.timestamp() if moment else 0.0

@@ -1,0 +1,119 @@
+"""Make a change: plan it on a thread, show the plan, ask for confirmation, apply it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any
+
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.hints import error_text
+
+from hsmctl.app.plans import with_warnings
+from hsmctl.base.errors import HsmctlError
+from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.change.rules.plan import Plan
+
+if TYPE_CHECKING:
+    from hsmctl.screens.session_app import SessionApp
+    from hsmctl.screens.state.running_change import RunningChange
+    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.widgets.wait_window import WaitWindow
+
+PLAN_SECONDS = 120.0
+"""Time limit for making a plan, which reads safety checks from AWS and HSMs."""
+CANCELLED = "cancelled; nothing was changed"
+
+
+def plan_and_apply(screen: BaseScreen, make: Callable[[], Plan]) -> None:
+    """Make a plan in the background, ask for confirmation, and apply it."""
+    cover_and_run(screen, lambda window: confirm_and_apply(screen, window, make))
+
+
+def confirm_and_resume(screen: BaseScreen, operation: Operation) -> None:
+    """Show the plan of an interrupted operation and resume it if confirmed. Only unfinished steps count."""
+    cover_and_run(screen, lambda window: _confirm_and_resume(screen, window, operation))
+
+
+def cover_and_run(screen: BaseScreen, change: Callable[[WaitWindow], Coroutine[Any, Any, object]]) -> None:
+    """Cover the screen at once, so that the next keys reach the windows of the change, and run the change."""
+    from hsmctl.screens.widgets.wait_window import WaitWindow
+
+    window = WaitWindow()
+    screen.app.push_screen(window)
+    run_covered(screen, window, change)
+
+
+def run_covered(
+    screen: BaseScreen, window: WaitWindow, change: Callable[[WaitWindow], Coroutine[Any, Any, object]]
+) -> None:
+    """Run a change in the background, and uncover the screen at its end."""
+
+    async def run() -> None:
+        try:
+            await change(window)
+        except HsmctlError as error:
+            screen.warn(error_text(error))
+        finally:
+            window.leave()
+
+    screen.run_worker(run(), group="plan", exclusive=True, description="")
+
+
+async def confirm_and_apply(screen: BaseScreen, window: WaitWindow, make: Callable[[], Plan]) -> bool:
+    """Make a plan with warnings about other activity, ask for confirmation, and apply it.
+
+    Returns whether it was confirmed.
+    """
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+
+    connection = screen.session.connection
+    try:
+        plan = await window.wait(
+            call(
+                lambda: connection.operations.with_preconditions(with_warnings(connection, make())),
+                seconds=PLAN_SECONDS,
+            )
+        )
+    except HsmctlError as error:
+        screen.warn(error_text(error))
+        return False
+    confirmed = await window.ask(ConfirmWindow(plan)) if plan else None
+    if confirmed is None:
+        screen.notify(CANCELLED)
+    elif _still_armed(screen):
+        screen.table.select_next_new()
+        _start(screen.hsmctl_app, screen.session.apply(confirmed))
+    return confirmed is not None
+
+
+async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+
+    done = {each.number for each in operation.steps if each.state is StepState.DONE}
+    confirmed = await window.ask(ConfirmWindow(operation.plan, operation.target, done))
+    if confirmed is None:
+        screen.notify(CANCELLED)
+    elif _still_armed(screen):
+        _start(screen.hsmctl_app, screen.session.resume(operation))
+
+
+def _still_armed(screen: BaseScreen) -> bool:
+    """Return whether changes are still allowed: the ten minutes may have ended while the plan was open."""
+    if not screen.session.arming.armed:
+        screen.warn("the time for changes is over; type :arm to allow them again")
+    return screen.session.arming.armed
+
+
+def _start(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
+    """Apply a change in the background, whatever screen is shown."""
+    app.run_worker(_show_result(app, change), group="operation")
+    app.notify("started; :operation shows the progress")
+
+
+async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
+    run = await change
+    if run.error is not None:
+        app.notify(error_text(run.error), title=run.plan.title, severity="error", markup=False, timeout=15)
+    else:
+        app.notify("done", title=run.plan.title, markup=False)
+    app.look_anew()
