@@ -1,27 +1,29 @@
-"""The terminal UI, installed as hsmctl.screens. Importing this package alone loads nothing else."""
+"""The terminal UI, installed as hsmctl.screens. Importing this package alone does not load Textual."""
 
 from __future__ import annotations
 
+import os
+import sys
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
 from typing import TYPE_CHECKING
+
+from hsmctl.screens.state.other_contexts import OtherContexts
+
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.state.command_forms import CommandForms
-    from hsmctl.screens.state.other_contexts import OtherContexts
     from hsmctl.screens.state.session_group import OpenedContexts
 
-    from hsmctl.base.errors import UsageError
-    from hsmctl.base.secret import Prompt, Secret
     from hsmctl.base.settings import Ui
-    from hsmctl.connection import Connection
+    from hsmctl.cli.session import Session
 
 
 def run(
-    connection: Connection,
+    command: Session,
     ui: Ui,
-    elsewhere: OtherContexts,
-    forms: CommandForms,
     contexts: Sequence[str] = (),
     regions: Sequence[str] = (),
 ) -> int:
@@ -32,9 +34,6 @@ def run(
         HsmctlError: no context can be opened.
         BaseException: a bug ended the UI; the terminal is already restored.
     """
-    import os
-    import sys
-
     # A key's repaint then waits 8 ms at most instead of 17. Textual reads this when it is imported.
     os.environ.setdefault("TEXTUAL_FPS", "120")
 
@@ -44,9 +43,14 @@ def run(
 
     encoding = (sys.stdout.encoding or "").lower()
     ascii_only = "utf" not in encoding or os.environ.get("TERM") in ("linux", "vt100", "vt220")
-    opened = _opened(connection, elsewhere, contexts, regions)
+    opened = _opened(command, contexts, regions)
     app = _app(
-        opened, ui, default_theme(Console().color_system), elsewhere, forms, ascii_only=ascii_only, handles_signals=True
+        opened,
+        ui,
+        default_theme(Console().color_system),
+        OtherContexts(command),
+        ascii_only=ascii_only,
+        handles_signals=True,
     )
     for connection in opened.connections:
         connection.ask = password_asker(app)
@@ -58,14 +62,12 @@ def run(
 
 
 def screenshot(
-    connection: Connection,
+    command: Session,
     ui: Ui,
     line: str,
     *,
     size: tuple[int, int],
     keys: Sequence[str] = (),
-    forms: CommandForms | None = None,
-    elsewhere: OtherContexts | None = None,
     contexts: Sequence[str] = (),
     regions: Sequence[str] = (),
 ) -> str:
@@ -80,16 +82,14 @@ def screenshot(
     from hsmctl.screens.picture import draw_screen
     from hsmctl.screens.widgets.theme import DARK
 
-    opened = _opened(connection, elsewhere, contexts, regions)
-    return asyncio.run(draw_screen(_app(opened, ui, DARK.name, forms=forms), line, size, keys))
+    opened = _opened(command, contexts, regions)
+    return asyncio.run(draw_screen(_app(opened, ui, DARK.name), line, size, keys))
 
 
 def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
     """Return the settings that `run` would refuse, by their keys in the configuration file."""
     from hsmctl.screens.views.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme
-
-    from hsmctl.base.errors import UsageError
 
     try:
         checked_theme(ui.theme)
@@ -101,23 +101,20 @@ def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
         yield "ui.keys", error
 
 
-def _opened(
-    connection: Connection, elsewhere: OtherContexts | None, contexts: Sequence[str], regions: Sequence[str]
-) -> OpenedContexts:
+def _opened(command: Session, contexts: Sequence[str], regions: Sequence[str]) -> OpenedContexts:
     """Open the current context, or all contexts and regions asked for."""
     from hsmctl.screens.state.session_group import OpenedContexts, open_contexts
 
-    if elsewhere is None or not (contexts or regions):
-        return OpenedContexts((connection,))
-    return open_contexts(elsewhere, contexts or (None,), regions)
+    if not (contexts or regions):
+        return OpenedContexts((command.connection,))
+    return open_contexts(OtherContexts(command), contexts or (None,), regions)
 
 
 def _app(
     opened: OpenedContexts,
     ui: Ui,
     theme: str,
-    elsewhere: OtherContexts | None = None,
-    forms: CommandForms | None = None,
+    other_contexts: OtherContexts | None = None,
     *,
     ascii_only: bool = False,
     handles_signals: bool = False,
@@ -125,7 +122,7 @@ def _app(
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
     from hsmctl.screens.views.custom_keys import checked_keys
-    from hsmctl.screens.widgets.theme import checked_theme as checked_theme
+    from hsmctl.screens.widgets.theme import checked_theme
 
     chosen = checked_theme(ui.theme) or theme
     first, *others = opened.connections
@@ -133,8 +130,7 @@ def _app(
         first,
         theme=chosen,
         ascii_only=ascii_only,
-        elsewhere=elsewhere,
-        forms=forms,
+        other_contexts=other_contexts,
         keymap=checked_keys(ui.keys),
         handles_signals=handles_signals,
         others=others,
@@ -144,16 +140,10 @@ def _app(
 
 def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
     """Return a function that service threads call; it blocks until a password is entered or refused."""
-    from concurrent.futures import Future
-
-    from hsmctl.base.errors import UsageError
-
     repeated: dict[str, Secret] = {}
 
     def ask(prompt: Prompt) -> Secret:
         from hsmctl.screens.widgets.password_window import PasswordWindow
-
-        from hsmctl.base.secret import PromptKind
 
         if prompt in repeated:
             return repeated.pop(prompt)
@@ -171,6 +161,4 @@ def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
 
 def _exit_code(code: int) -> int:
     """Turn the app's return value into an exit code: success, a bug, or 128 plus the signal that ended it."""
-    from hsmctl.base.errors import ExitCode
-
     return code if code > 128 else ExitCode.BUG if code else ExitCode.OK

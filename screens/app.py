@@ -1,4 +1,4 @@
-"""The Textual app: its screens, themes and keys, and how it ends."""
+"""The Textual app: its sessions, screens, themes and keys, and how it ends."""
 
 from __future__ import annotations
 
@@ -7,17 +7,27 @@ import gc
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from signal import SIGHUP
-from typing import TYPE_CHECKING, ClassVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
-from hsmctl.screens.session_app import SessionApp
+from hsmctl.screens.key_queue import KeyQueue
 from hsmctl.screens.signals import handle_signals, terminal_is_gone
-from hsmctl.screens.state.background_threads import start
+from hsmctl.screens.state.background_commands import BackgroundCommands
+from hsmctl.screens.state.background_threads import call, start
 from hsmctl.screens.state.command import command_of_action
-from hsmctl.screens.state.command_forms import CommandForms
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.session_group import UnopenedContext
+from hsmctl.screens.state.preferences import Preferences, PreferencesFile
+from hsmctl.screens.state.session_group import (
+    ALL,
+    SessionGroup,
+    UnopenedContext,
+    context_name,
+    open_contexts,
+    open_sessions,
+)
 from hsmctl.screens.views.base_screen import BaseScreen, Location
 from hsmctl.screens.views.fleet import FleetScreen
 from hsmctl.screens.views.overall_screen import OverallScreen
@@ -26,17 +36,31 @@ from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS, THEMES, WINDOW_CSS, row_cursor
 from textual import on
+from textual.app import App
 from textual.command import Provider
+from textual.events import Event, Key, Paste
 from textual.filter import LineFilter
 from textual.screen import Screen
+from textual.signal import Signal
 from textual.worker import WorkerFailed
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
+    from textual.timer import Timer
 
     from hsmctl.aws.cluster import Cluster
+
+LAB_EVERY = 15.0
+AWS_EVERY = 30.0
+"""Seconds between two refreshes; CloudHSM throttles DescribeClusters like any API."""
+FASTEST = 2.0
+"""The shortest refresh interval, in seconds."""
+KEPT_BY_STOP = frozenset({"operation", "memory"})
+"""Groups of workers that `:stop` does not cancel."""
+
 
 _THREAD_TURN = 0.001
 """Seconds a thread may run before a key gets its turn; Python's default of 5 ms is noticeable."""
@@ -46,7 +70,7 @@ _FRAME_WRITTEN = 0.005
 """Seconds for Textual's thread to write the first frame; it would wait while this one works."""
 
 
-class HsmctlApp(SessionApp):
+class HsmctlApp(App[None]):
     """The terminal UI of hsmctl."""
 
     TITLE = "hsmctl"
@@ -63,8 +87,7 @@ class HsmctlApp(SessionApp):
         theme: str = "",
         ascii_only: bool = False,
         every: float | None = None,
-        elsewhere: OtherContexts | None = None,
-        forms: CommandForms | None = None,
+        other_contexts: OtherContexts | None = None,
         keymap: Mapping[str, str] | None = None,
         handles_signals: bool = False,
         others: Sequence[Connection] = (),
@@ -74,9 +97,25 @@ class HsmctlApp(SessionApp):
 
         `every` is the refresh interval in seconds; by default the saved one, or the context's usual one.
 
-        `heeds` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
+        `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
-        super().__init__((connection, *others), closed, every=every, elsewhere=elsewhere, forms=forms, keymap=keymap)
+        super().__init__()
+        self._memory = PreferencesFile(connection.settings.state_folder / "ui.json")
+        self.remembered = self._memory.load()
+        self.changed: Signal[FleetState] = Signal(self, "fleet")
+        self.other_contexts = other_contexts
+        """None where the context cannot be changed, as in a screenshot."""
+        self.sessions = SessionGroup(
+            [ContextSession(each, self.changed.publish) for each in (connection, *others)], closed
+        )
+        self._keys = dict(keymap or {})
+        self.approval_file = ""
+        """The file of the last quorum approval that was requested or signed here."""
+        self.key_queue = KeyQueue(self, self._deliver)
+        self._timer: Timer | None = None
+        self.every = self.usual_interval if every is None else every
+        """Refresh interval in seconds; 0 means only by hand."""
+        self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
         for ours in THEMES:
             self.register_theme(ours)
         known = self.remembered.theme in self.available_themes
@@ -88,23 +127,102 @@ class HsmctlApp(SessionApp):
         self._last: Location | None = None
 
     @property
-    def current_screen(self) -> BaseScreen:
-        """The current screen, or the one below the open windows."""
-        return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
-
-    @property
     def session(self) -> ContextSession:
         """The context and region of the current screen; on the fleet screen, those of the selected cluster."""
         return self.current_screen.session if self.is_running and self.screen_stack else self.sessions.members[0]
+
+    @property
+    def usual_interval(self) -> float:
+        """The saved refresh interval of the context, or the default."""
+        return self.remembered.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
+
+    @property
+    def current_screen(self) -> BaseScreen:
+        """The current screen, or the one below the open windows."""
+        return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
 
     @property
     def bug(self) -> BaseException | None:
         """The exception that ended the app, if any."""
         return self._exception.error if isinstance(self._exception, WorkerFailed) else self._exception
 
-    def _fatal_error(self) -> None:
-        """Exit without Textual's traceback: it prints local variables, which may hold passwords."""
-        self._close_messages_no_wait()
+    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
+        """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
+        self._visit(Location(noun, cluster, item or None))
+        if item:
+            self.current_screen.table.select_when_listed(item)
+
+    def go_up(self, depth: int) -> None:
+        """Show the screen that the first `depth` names of the current path lead to, and close those below it."""
+        here = self.current_screen
+        if 0 < depth < len(here.path):
+            last = here.location
+            while self.screen is not self.current_screen or self.current_screen.path not in (
+                here.path[:1],
+                here.path[:depth],
+            ):
+                self.pop_screen()
+            self.go("fleet" if depth == 1 else "cluster", here.cluster)
+            self._last = last
+
+    def update_header(self) -> None:
+        """Redraw the header and the key line of the current screen."""
+        if isinstance(self.screen, BaseScreen):
+            self.screen.update_header()
+
+    def show_fleet(self) -> None:
+        """Show the clusters of `sessions`, which has changed."""
+        self._last = None
+        if isinstance(self.screen, FleetScreen):
+            self.screen.move(self.sessions)
+
+    async def on_event(self, event: Event) -> None:
+        """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
+        if not isinstance(event, Key | Paste):
+            await super().on_event(event)
+        elif not event.is_forwarded:
+            await self.key_queue.put(event)
+
+    def start_timer(self) -> None:
+        """Start to refresh at the interval, or restart."""
+        if self._timer is not None:
+            self._timer.stop()
+        self._timer = self.set_interval(self.every, self.look) if self.every else None
+
+    def refresh_every(self, seconds: float) -> None:
+        """Set the refresh interval."""
+        self.every = seconds
+        self.start_timer()
+        self.update_header()
+
+    def key_of(self, name: str, declared: str) -> str:
+        """Return the keys of a command: the configured ones, or its default."""
+        return self._keys.get(name, declared)
+
+    def look(self, *, afresh: bool = False) -> None:
+        """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
+        self._start(partial(self._look, afresh=afresh), "look")
+
+    def look_anew(self) -> None:
+        """Read everything again, on all screens, because something was changed."""
+        for session in self.sessions.members:
+            session.outdate()
+        self.look()
+
+    def check(self, cluster: Cluster) -> None:
+        """Compare a cluster's replicas in the background."""
+        session = self.sessions.of(cluster) or self.session
+        self._start(partial(session.check, cluster), "check")
+
+    def remember(self, remembered: Preferences) -> None:
+        """Save these preferences."""
+        self.remembered = remembered
+        if not self._memory.busy:
+            self._start(partial(self._memory.follow, lambda: self.remembered), "memory")
+
+    def on_unmount(self) -> None:
+        """Save what is not saved yet."""
+        self._memory.keep(self.remembered)
 
     def panic(self, *renderables: RenderableType) -> None:
         """Exit when Textual cannot read keys: quietly if the terminal is gone, else with Textual's message."""
@@ -159,10 +277,6 @@ class HsmctlApp(SessionApp):
         self.look()
         self.start_timer()
 
-    def _load_screens(self) -> None:
-        """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
-        start(commands_by_screen)
-
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Tell Textual whether an app command may run on the current screen; Textual's own actions always may."""
         screen, name = self.screen if self.screen_stack else None, command_of_action(action, parameters)
@@ -170,24 +284,66 @@ class HsmctlApp(SessionApp):
             return True
         return all(command.runs(screen) for command in screen.commands if command.of_app and command.name == name)
 
-    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
-        """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
-        self._visit(Location(noun, cluster, item or None))
-        if item:
-            self.current_screen.table.select_when_listed(item)
+    def watch_theme(self, theme: str) -> None:
+        """Save the chosen theme."""
+        if self.is_running:
+            self.remember(replace(self.remembered, theme=theme))
 
-    def go_up(self, depth: int) -> None:
-        """Show the screen that the first `depth` names of the current path lead to, and close those below it."""
-        here = self.current_screen
-        if 0 < depth < len(here.path):
-            last = here.location
-            while self.screen is not self.current_screen or self.current_screen.path not in (
-                here.path[:1],
-                here.path[:depth],
-            ):
-                self.pop_screen()
-            self.go("fleet" if depth == 1 else "cluster", here.cluster)
-            self._last = last
+    def action_every(self, wanted: str = "") -> None:
+        """Set and save the refresh interval."""
+        try:
+            seconds = 0.0 if wanted in ("off", "0") else max(FASTEST, float(wanted.removesuffix("s").strip()))
+        except ValueError:
+            why = f"{wanted or 'empty text'} is not a number of seconds; use :every 30 or :every off"
+            self.notify(why, severity="warning", markup=False)
+            return
+        self.refresh_every(seconds)
+        context = self.sessions.members[0].connection.context.name
+        self.remember(replace(self.remembered, every={**self.remembered.every, context: seconds}))
+
+    def action_pause(self) -> None:
+        """Pause or continue refreshing."""
+        self.refresh_every(0.0 if self.every else self.usual_interval or self._default_interval)
+
+    def action_arm(self, reason: str = "") -> None:
+        """Allow changes for ten minutes."""
+        try:
+            self.session.arming.arm(reason)
+        except HsmctlError as error:
+            self.notify(f"{error}: {error.hint}", severity="error", markup=False)
+            return
+        where = f" in {context_name(self.session)}" if self.sessions.many else ""
+        self.notify(f"changes{where} are allowed for 10 minutes; :disarm ends this", markup=False)
+        self.update_header()
+
+    def action_disarm(self) -> None:
+        """Forbid changes again."""
+        self.session.arming.disarm()
+        self.update_header()
+
+    def action_context(self, names: str = "") -> None:
+        """Switch to these contexts; without a name, list them."""
+        if names:
+            self.run_worker(self._switch(_split(names), ()), group="move", exclusive=True)
+        else:
+            known = ", ".join(self.other_contexts.contexts() if self.other_contexts else ()) or "none"
+            self.notify(f"contexts: {known}; to switch, type :context NAME", markup=False)
+
+    def action_region(self, names: str = "") -> None:
+        """Switch to these regions of the current context; without a name, show the current one."""
+        if names:
+            here = self.session.connection.context.name or None
+            self.run_worker(self._switch((here,), _split(names)), group="move", exclusive=True)
+        else:
+            words = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
+            self.notify(words, markup=False)
+
+    def action_stop(self) -> None:
+        """Stop waiting for answers; running changes continue."""
+        for worker in list(self.workers):
+            if worker.group not in KEPT_BY_STOP:
+                worker.cancel()
+        self.notify("stopped waiting; press r to refresh")
 
     def action_last(self) -> None:
         """Return to the screen that was shown before this one."""
@@ -195,6 +351,81 @@ class HsmctlApp(SessionApp):
             self.notify("no other screen was shown yet")
         else:
             self._visit(self._last)
+
+    def action_theme(self, name: str = "") -> None:
+        """Set the theme, or offer a choice."""
+        if name in self.available_themes:
+            self.theme = name
+        else:
+            self.search_themes()
+
+    async def action_quit(self) -> None:
+        """Quit; ask first if changes are still running."""
+        runs = [run for session in self.sessions.members for run in session.fleet.runs if run.running]
+        if not (runs or self.background_commands.titles):
+            self.exit()
+            return
+        from hsmctl.screens.widgets.quit_window import QuitWindow
+
+        if not isinstance(self.screen, QuitWindow):
+            window = QuitWindow(runs, self.background_commands.titles)
+            self.push_screen(window, lambda leaves: self.exit() if leaves else None)
+
+    @property
+    def _default_interval(self) -> float:
+        return LAB_EVERY if all(session.lab for session in self.sessions.members) else AWS_EVERY
+
+    async def _deliver(self, event: Key | Paste) -> None:
+        """Run the binding of a key at once; if it has none, send it to the widget with the focus."""
+        self.app_focus = True
+        if not (isinstance(event, Key) and await self._run_binding(event)):
+            await super().on_event(event)
+
+    async def _run_binding(self, key: Key) -> bool:
+        if self.focused and self.focused.check_consume_key(key.key, key.character):
+            return False
+        return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
+
+    def _start(self, work: Callable[[], Any], group: str) -> None:
+        """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
+        self.run_worker(work, group=group)
+
+    async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
+        """Close all screens and show the fleet of other contexts or regions, where `:arm` allows changes."""
+        if self.other_contexts is None:
+            self.notify("no other context or region is available here", severity="error")
+            return
+        here = self.session.connection
+        try:
+            found = await call(partial(open_contexts, self.other_contexts, contexts, regions))
+        except HsmctlError as error:
+            self.notify(f"{error}: {error.hint}", severity="error", markup=False)
+            return
+        for connection in found.connections:
+            connection.ask = here.ask
+        while len(self.screen_stack) > 1:
+            await self.pop_screen()
+        self.sessions = open_sessions(found, self.changed.publish)
+        self.show_fleet()
+        self.refresh_every(self.usual_interval)
+        self.look()
+
+    async def _look(self, *, afresh: bool) -> None:
+        await asyncio.gather(*(self._look_at(session, afresh=afresh) for session in self.sessions.members))
+
+    async def _look_at(self, session: ContextSession, *, afresh: bool) -> None:
+        await session.look()
+        for cluster in session.due_checks():
+            self.check(cluster)
+        await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())
+
+    def _fatal_error(self) -> None:
+        """Exit without Textual's traceback: it prints local variables, which may hold passwords."""
+        self._close_messages_no_wait()
+
+    def _load_screens(self) -> None:
+        """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
+        start(commands_by_screen)
 
     def _visit(self, where: Location) -> None:
         wanted = self._create(where)
@@ -225,43 +456,13 @@ class HsmctlApp(SessionApp):
             return None
         return make(whose, cluster, item or "") if noun == "hsm" else make(whose, cluster)
 
-    def show_fleet(self) -> None:
-        """Show the clusters of `sessions`, which has changed."""
-        self._last = None
-        if isinstance(self.screen, FleetScreen):
-            self.screen.move(self.sessions)
-
     @on(BaseScreen.FormOpened)
     def _form_opened(self, event: BaseScreen.FormOpened) -> None:
         from hsmctl.screens.views.command_form import open_form
 
         open_form(event.screen, event.window, event.command, event.arguments)
 
-    def action_theme(self, name: str = "") -> None:
-        """Set the theme, or offer a choice."""
-        if name in self.available_themes:
-            self.theme = name
-        else:
-            self.search_themes()
 
-    def watch_theme(self, theme: str) -> None:
-        """Save the chosen theme."""
-        if self.is_running:
-            self.remember(replace(self.remembered, theme=theme))
-
-    async def action_quit(self) -> None:
-        """Quit; ask first if changes are still running."""
-        runs = [run for session in self.sessions.members for run in session.fleet.runs if run.running]
-        if not (runs or self.background_commands.titles):
-            self.exit()
-            return
-        from hsmctl.screens.widgets.quit_window import QuitWindow
-
-        if not isinstance(self.screen, QuitWindow):
-            window = QuitWindow(runs, self.background_commands.titles)
-            self.push_screen(window, lambda leaves: self.exit() if leaves else None)
-
-    def update_header(self) -> None:
-        """Redraw the header and the key line of the current screen."""
-        if isinstance(self.screen, BaseScreen):
-            self.screen.update_header()
+def _split(names: str) -> tuple[str, ...]:
+    """Split names at commas and spaces."""
+    return tuple(names.replace(",", " ").split())

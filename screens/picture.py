@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Sequence
 
@@ -46,8 +47,6 @@ async def _open(app: HsmctlApp, line: str) -> None:
 
 async def _settled(app: HsmctlApp, pilot: Pilot[None]) -> None:
     """Wait for all answers, up to the time limit."""
-    import asyncio
-
     await pilot.pause()
     try:
         async with asyncio.timeout(PATIENCE):

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from itertools import chain
 
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.next_steps import next_step
 from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.short_names import state_word
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.glyph import is_problem, rank
 
@@ -206,3 +208,36 @@ def _of_check(cluster: Cluster, check: SyncCheck) -> Iterator[Problem]:
     if check.error:
         text = f"keys not checked: {check.error}"
         yield Problem(mark=Mark.UNREADABLE, brief="not checked", text=text, cluster=cluster, error=check.error)
+
+
+def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
+    """Return everything that is wrong; empty if nothing is known."""
+    sources = _of_service(cluster, name), _of_keys(name, fleet.check(cluster)), _of_status(cluster, name, fleet)
+    return " · ".join(dict.fromkeys(chain.from_iterable(sources)))
+
+
+def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
+    """Return the cluster's problems that concern this HSM, worst first."""
+    return [problem for problem in problems_of(cluster, fleet) if name in problem.hsms]
+
+
+def _of_service(cluster: Cluster, name: str) -> Iterator[str]:
+    """State and message from AWS, if the HSM is not ACTIVE."""
+    hsm = next((hsm for hsm in cluster.hsms if hsm.hsm_id == name), None)
+    if hsm is not None and hsm.state is not HsmState.ACTIVE:
+        yield f"{state_word(hsm.state)} {hsm.message}".strip()
+
+
+def _of_keys(name: str, check: SyncCheck) -> Iterator[str]:
+    """Differences in its keys, or why they could not be read."""
+    if check.judgement and name in check.judgement.reasons:
+        yield check.judgement.reasons[name]
+
+
+def _of_status(cluster: Cluster, name: str, fleet: FleetState) -> Iterator[str]:
+    """Findings of `hsmctl status`, such as an unhealthy HSM in CloudWatch."""
+    told = fleet.statuses.get(cluster.cluster_id)
+    of_state = set(of_hsms(told.cluster)) if told else ()
+    for each in told.problems if told else ():
+        if each.topic is StatusTopic.HSM and each.about == name and each not in of_state:
+            yield each.brief

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.widgets.completion import paths
 from textual.binding import Binding, BindingType
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.context_session import ContextSession
-
-    from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.views.base_screen import BaseScreen
 
 
 class ArgumentKind(StrEnum):
@@ -48,55 +46,41 @@ class ArgumentKind(StrEnum):
     BACKUP = "backup"
 
 
-class Situation(Protocol):
-    """What decides whether a command can be used: the screen's cluster, its context, and `:arm`."""
-
-    @property
-    def cluster(self) -> Cluster | None:
-        """The screen's cluster, or the selected one."""
-        ...
-
-    @property
-    def session(self) -> ContextSession:
-        """The context and region."""
-        ...
-
-
-def always(_: Situation) -> bool:
+def always(_: BaseScreen) -> bool:
     """Return True."""
     return True
 
 
-def has_readable_keys(screen: Situation) -> bool:
+def has_readable_keys(screen: BaseScreen) -> bool:
     """Whether the screen's cluster is in a state in which its keys can be checked."""
     from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 
     return screen.cluster is not None and screen.cluster.state in RUNNING_STATES
 
 
-def about_cluster(screen: Situation) -> bool:
+def about_cluster(screen: BaseScreen) -> bool:
     """Whether the screen is about a cluster."""
     return screen.cluster is not None
 
 
-def needs_initialization(screen: Situation) -> bool:
+def needs_initialization(screen: BaseScreen) -> bool:
     """Whether the screen's cluster still has to be initialized or activated."""
     from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES
 
     return screen.cluster is not None and screen.cluster.state in NOT_ACTIVATED_STATES
 
 
-def in_lab(screen: Situation) -> bool:
+def in_lab(screen: BaseScreen) -> bool:
     """Whether this is the lab."""
     return screen.session.lab
 
 
-def has_client_host(screen: Situation) -> bool:
+def has_client_host(screen: BaseScreen) -> bool:
     """Whether the context has a client host that SSH reaches."""
     return any(entry.host for entry in screen.session.connection.context.clients)
 
 
-def accepts_hsm_changes(screen: Situation) -> bool:
+def accepts_hsm_changes(screen: BaseScreen) -> bool:
     """Whether HSMs can be added to and deleted from the screen's cluster."""
     from hsmctl.aws.cluster import ClusterState
 
@@ -117,7 +101,7 @@ class UiCommand(NamedTuple):
     noun: bool = False
     """Whether the command opens the screen of that name."""
     takes: ArgumentKind = ArgumentKind.NOTHING
-    available: Callable[[Situation], bool] = always
+    available: Callable[[BaseScreen], bool] = always
     of_app: bool = False
     """Whether the app carries it out, not the screen."""
     changes: bool = False
@@ -129,7 +113,7 @@ class UiCommand(NamedTuple):
     at_once: bool = False
     """Whether the form is skipped if the screen knows all that is required."""
 
-    def runs(self, screen: Situation) -> bool:
+    def runs(self, screen: BaseScreen) -> bool:
         """Return whether the command can be used on this screen now."""
         return self.available(screen) and (not self.changes or screen.session.arming.armed)
 

@@ -1,47 +1,45 @@
-"""Other contexts and regions that the UI can switch to. The caller of the UI provides them."""
+"""Other contexts and regions that the UI can switch to."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.settings_loader import LAB, config_path, folders, load, read
 from hsmctl.connection import Connection
 
+if TYPE_CHECKING:
+    from hsmctl.cli.session import Session
 
-class OtherContexts(Protocol):
-    """Opens contexts and regions by name."""
+
+@dataclass(frozen=True)
+class OtherContexts:
+    """The configured contexts, and the lab if there is one."""
+
+    command: Session
+    """The run of `hsmctl ui`; its options and environment apply to every context."""
 
     def contexts(self) -> Sequence[str]:
-        """Return the names of the contexts."""
-        ...
+        """Return their names."""
+        environ = self.command.environ
+        lab = (folders(environ).lab_home / "context.toml").exists()
+        return sorted([*read(config_path(environ)), *([LAB] if lab else [])])
 
     def regions(self) -> Sequence[str]:
         """Return the regions named in the configuration; others can be typed."""
-        ...
+        known = read(config_path(self.command.environ)).values()
+        return sorted({context.region for context in known if context.region})
 
     def open(self, context: str | None, region: str | None) -> Connection:
-        """Return the services for another context or region; None means the current one.
+        """Return the connection to another context or region; None means the current one.
 
         Raises:
             HsmctlError: it does not exist, or its configuration is invalid.
         """
-        ...
-
-
-class NoOtherContexts:
-    """Nothing to switch to."""
-
-    def contexts(self) -> Sequence[str]:
-        """Return no name."""
-        return ()
-
-    def regions(self) -> Sequence[str]:
-        """Return no region."""
-        return ()
-
-    def open(self, context: str | None, region: str | None) -> Connection:
-        """Refuse."""
-        raise Conflict(
-            context or region or "nothing", "no other context or region is available here", "hsmctl config show"
-        )
+        flags = self.command.flags
+        if context is not None:
+            flags = replace(flags, context=context, lab=False)
+        if region:
+            flags = replace(flags, region=region)
+        return self.command.connected(load(flags, self.command.environ))

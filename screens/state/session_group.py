@@ -42,7 +42,9 @@ class OpenedContexts(NamedTuple):
     closed: tuple[UnopenedContext, ...] = ()
 
 
-def open_contexts(elsewhere: OtherContexts, contexts: Sequence[str | None], regions: Sequence[str]) -> OpenedContexts:
+def open_contexts(
+    other_contexts: OtherContexts, contexts: Sequence[str | None], regions: Sequence[str]
+) -> OpenedContexts:
     """Open these regions of these contexts. Without a region, each context's own; None is the current context.
 
     Raises:
@@ -51,7 +53,7 @@ def open_contexts(elsewhere: OtherContexts, contexts: Sequence[str | None], regi
     connections, closed = list[Connection](), list[UnopenedContext]()
     for context in contexts:
         try:
-            connections += [elsewhere.open(context, region) for region in _named(elsewhere, context, regions)]
+            connections += [other_contexts.open(context, region) for region in _named(other_contexts, context, regions)]
         except HsmctlError as error:
             closed.append(UnopenedContext(context or "current context", error))
     if not connections:
@@ -59,9 +61,9 @@ def open_contexts(elsewhere: OtherContexts, contexts: Sequence[str | None], regi
     return OpenedContexts(tuple(connections), tuple(closed))
 
 
-def _named(elsewhere: OtherContexts, context: str | None, regions: Sequence[str]) -> Sequence[str | None]:
+def _named(other_contexts: OtherContexts, context: str | None, regions: Sequence[str]) -> Sequence[str | None]:
     if list(regions) == [ALL]:
-        return elsewhere.open(context, None).aws.regions()
+        return other_contexts.open(context, None).aws.regions()
     return regions or [None]
 
 

@@ -3,32 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.command import ArgumentKind, Situation
+from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.session_group import ALL
 
 if TYPE_CHECKING:
-    from hsmctl.screens.session_app import SessionApp
-    from hsmctl.screens.widgets.table import Table
+    from hsmctl.screens.views.base_screen import BaseScreen
 
     from hsmctl.token.rules.key import Key
 
 
-class CompletingScreen(Situation, Protocol):
-    """What completion reads from a screen."""
-
-    path: tuple[str, ...]
-    table: Table[Any]
-
-    @property
-    def hsmctl_app(self) -> SessionApp:
-        """The app."""
-        ...
-
-
-def argument_values(screen: CompletingScreen, takes: ArgumentKind) -> Sequence[str]:
+def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
     """Return all values that an argument of this kind can have on this screen."""
+    other_contexts = screen.hsmctl_app.other_contexts
     match takes:
         case ArgumentKind.THEME:
             return sorted(screen.hsmctl_app.available_themes, key=lambda name: (not name.startswith("hsmctl"), name))
@@ -45,9 +33,9 @@ def argument_values(screen: CompletingScreen, takes: ArgumentKind) -> Sequence[s
         case ArgumentKind.SECONDS:
             return ("5", "15", "30", "60", "off")
         case ArgumentKind.CONTEXT:
-            return screen.hsmctl_app.elsewhere.contexts()
+            return other_contexts.contexts() if other_contexts else ()
         case ArgumentKind.REGION:
-            return (*screen.hsmctl_app.elsewhere.regions(), ALL)
+            return (*(other_contexts.regions() if other_contexts else ()), ALL)
         case ArgumentKind.FILE:
             from hsmctl.screens.views.export import FORMATS, file_name
 
@@ -67,16 +55,16 @@ def argument_values(screen: CompletingScreen, takes: ArgumentKind) -> Sequence[s
             return ()
 
 
-def _keys(screen: CompletingScreen) -> Iterable[Key]:
+def _keys(screen: BaseScreen) -> Iterable[Key]:
     """The keys that the last check of this cluster found."""
     judged = screen.session.fleet.check(screen.cluster).judgement if screen.cluster else None
     return (key for keys in judged.listed.values() for key in keys) if judged else ()
 
 
-def _moment(screen: CompletingScreen) -> str:
+def _moment(screen: BaseScreen) -> str:
     return f"{screen.session.connection.clock.now():%Y%m%dT%H%M%SZ}"
 
 
-def _clusters(screen: CompletingScreen) -> Iterable[str]:
+def _clusters(screen: BaseScreen) -> Iterable[str]:
     clusters = screen.hsmctl_app.sessions.fleet.clusters or ()
     return (name for cluster in clusters for name in (cluster.tags.get("Name"), cluster.cluster_id) if name)

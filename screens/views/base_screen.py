@@ -1,37 +1,61 @@
 """The base of all screens that can be opened with `:NAME`, as opposed to the windows that cover them.
 
-It provides the header, the details of the selected item, and navigation. The app manages the stack of screens.
+It provides the header, the commands by key and after `:`, the filter, the details of the selected item, and navigation.
+The app manages the stack of screens.
 """
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+from dataclasses import replace
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
 
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ABANDON
+from hsmctl.screens.state.command import (
+    ArgumentKind,
+    Offer,
+    UiCommand,
+    bindings,
+    command_of_action,
+    completions,
+    keycaps,
+)
+from hsmctl.screens.state.command_list import ABANDON, ACTIONS, COMMON, FILTER, HELP, LINE, OPEN
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.views import table_commands
-from hsmctl.screens.views.refreshing_screen import RefreshingScreen
-from hsmctl.screens.views.unavailable_command import find_command, screen_of
+from hsmctl.screens.views.unavailable_command import (
+    find_command,
+    reachable_commands,
+    read_line,
+    screen_of,
+    why_refused,
+    why_unavailable,
+)
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, Spans
-from hsmctl.screens.widgets.header import Header
+from hsmctl.screens.widgets.header import Header, KeyLine
+from hsmctl.screens.widgets.prompt import CommandLine, FilterLine
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import SCREEN_CSS
 from textual import on
 from textual.app import ComposeResult
 from textual.geometry import Size
 from textual.message import Message
+from textual.screen import Screen
 from textual.widget import Widget
 
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.text_format import age
+
 if TYPE_CHECKING:
+    from hsmctl.screens.app import HsmctlApp
     from hsmctl.screens.widgets.wait_window import WaitWindow
     from textual.types import CSSPathType
 
     from hsmctl.app.form_fields import FieldValues, Form
     from hsmctl.aws.cluster import Cluster
+
 
 Description = tuple[str, Sequence[Spans]]
 """A title and lines with all details of something."""
@@ -63,15 +87,22 @@ class Location(NamedTuple):
     item: Hashable
 
 
-class BaseScreen(RefreshingScreen):
-    """A screen that can be opened with `:NAME`."""
+class BaseScreen(Screen[None]):
+    """A screen with commands and one table, which refreshes itself while it is visible."""
 
+    AUTO_FOCUS = ""  # the table gets the focus
+    BINDINGS = bindings(COMMON)
+    commands: ClassVar[tuple[UiCommand, ...]] = COMMON
+    """All commands of this screen."""
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FILTER, LINE, HELP)
+    """The commands in the key line; the menu of actions is added."""
+    reload_seconds: ClassVar[float] = 300.0
+    """Time between two calls of `reload`, unless the refresh interval is longer."""
     CSS_PATH: ClassVar[CSSPathType | None] = SCREEN_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BLANK = True  # its widgets cover it, so Textual need not draw it at every key
     HORIZONTAL_BREAKPOINTS = _WIDTHS
     VERTICAL_BREAKPOINTS = _HEIGHTS
-
     noun = "fleet"
     """The name it was opened by."""
 
@@ -84,7 +115,14 @@ class BaseScreen(RefreshingScreen):
 
     def __init__(self, session: ContextSession, path: Sequence[str], table: Table[Any]) -> None:
         """`path` is shown in the header and identifies the screen; `table` has the cursor and is filtered."""
-        super().__init__(session, path, table, " ".join(_fitting(self.app.size)))
+        super().__init__(classes=" ".join(_fitting(self.app.size)))
+        self._session = session
+        self.path = tuple(path)
+        self.table = table
+        self._key_line = KeyLine()
+        self._header = Header(session.connection.context)
+        self._epoch, self._loaded_at = session.epoch, session.connection.clock.now()
+        self._fleet_shown: FleetState | None = None
         self._set_up = False
         self._detail_of: Hashable = None
         self._handed_over: tuple[str, str] | None = None
@@ -94,9 +132,182 @@ class BaseScreen(RefreshingScreen):
         self.detail = Detail(id="detail", blank=not session.fleet.answered)
 
     @property
+    def hsmctl_app(self) -> HsmctlApp:
+        """The app, with its own type."""
+        return cast("HsmctlApp", self.app)
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The screen's cluster, the selected one, or the only one."""
+        clusters = self.hsmctl_app.sessions.fleet.clusters or ()
+        return clusters[0] if len(clusters) == 1 else None
+
+    @property
+    def selected_id(self) -> str | None:
+        """The id of the selected item."""
+        return None
+
+    @property
+    def session(self) -> ContextSession:
+        """The screen's context and region, with their data."""
+        return self._session
+
+    @property
+    def data_time(self) -> datetime | None:
+        """When the data was read."""
+        return self.session.fleet.read_at
+
+    @property
+    def fleet(self) -> FleetState:
+        """What is known."""
+        return self.session.fleet
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands for the key line. Those that cannot be used now are left out later."""
+        return self.main_commands
+
+    @property
+    def on_top(self) -> bool:
+        """Whether only windows are above it. A covered screen must not redraw: Textual would repaint everything."""
+        return next((each for each in reversed(self.app.screen_stack) if not each.is_modal), None) is self
+
+    @property
+    def busy(self) -> bool:
+        """Whether the screen is waiting for data of its own, or for a window of a change."""
+        return any(worker.node is self and not worker.is_finished for worker in self.workers)
+
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Whether `reload` is called at the interval, and not only after a change."""
+        return True
+
+    @property
     def location(self) -> Location:
         """What leads back here."""
         return Location(self.noun, self.cluster, self.table.current_identity)
+
+    @property
+    def hsm_id(self) -> str:
+        """The id of the selected HSM; empty if the selection is no HSM."""
+        hsms = self.cluster.hsms if self.cluster else ()
+        return next((hsm.hsm_id for hsm in hsms if hsm.hsm_id == self.selected_id), "")
+
+    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Tell Textual whether a command can be used now."""
+        name = command_of_action(action, parameters)
+        command = next((command for command in self.commands if command.name == name), None)
+        if command is None or not self.is_mounted:
+            return True
+        return command.runs(self)
+
+    async def perform(self, command: UiCommand, argument: str = "") -> None:
+        """Run a command. One of another screen opens that screen first, unless it is a form."""
+        if command.form:
+            self._open_form(command, argument)
+        elif command in self.commands:
+            await self.app.run_action(command.action(argument), self)
+        else:
+            self.hsmctl_app.go(screen_of(command.name), self.cluster, self.hsm_id)
+            if isinstance(there := self.app.screen, BaseScreen) and there is not self:
+                there.call_later(there.take_over, command.name, argument)
+
+    def keys_of(self, command: UiCommand) -> tuple[str, ...]:
+        """Return the keys of a command as shown to users, without those that this screen uses otherwise."""
+        key_of = self.hsmctl_app.key_of
+        own = self.commands[len(COMMON) :]
+        taken = {key for each in own if each is not command for key in keycaps(key_of(each.name, each.key))}
+        return tuple(key for key in keycaps(key_of(command.name, command.key)) if key not in taken)
+
+    def offers(self) -> list[Offer]:
+        """Return all commands of this screen with their keys, and why some cannot be used now."""
+        return [Offer(command, self.keys_of(command), why_unavailable(command, self)) for command in self.commands]
+
+    def available_commands(self) -> tuple[UiCommand, ...]:
+        """Return the commands that can be used now."""
+        return tuple(command for command in self.commands if command.runs(self))
+
+    def arguments(self, takes: ArgumentKind) -> Sequence[str]:
+        """Return the values that completion offers for an argument."""
+        from hsmctl.screens.views.argument_values import argument_values
+
+        return argument_values(self, takes)
+
+    async def ask_line(self, beginning: str = "") -> None:
+        """Open the command line with this text. It has the focus when this returns."""
+        if not self.query(CommandLine):
+            self.table.keep_selection()
+            line = CommandLine(self._completions, self.hsmctl_app.remembered.lines, beginning, self._meaning)
+            await self.mount(line, before=self._key_line)
+            line.take_keyboard()
+
+    def warn(self, why: str) -> None:
+        """Show why something cannot be done."""
+        self.notify(why, severity="warning", markup=False, timeout=max(5, len(why) / 10))
+
+    def filter_rows(self, query: str) -> None:
+        """Show only the items that match the query."""
+        self.table.filter_rows(query)
+
+    def show(self) -> None:
+        """Show new data."""
+
+    def reload(self) -> None:
+        """Read the screen's own data again, because it is old or something has changed."""
+
+    def update_data(self, _: FleetState) -> None:
+        """Show new data, and open the screen that was waiting for it unless another one was opened meanwhile."""
+        self.show()
+        self.update_header()
+        if self._later and not self._unknown:
+            later, self._later = self._later, None
+            if self.on_top:
+                self.action_go(*later)
+
+    def update_header(self) -> None:
+        """Update the header and the key line."""
+        if self.on_top:
+            app, old = self.hsmctl_app, age(self.session.connection.clock.now(), self.data_time)
+            self._header.show(
+                self.path,
+                self.session,
+                old,
+                app.sessions,
+                paused=not app.every,
+                late=len(app.background_commands.titles),
+            )
+            last = (ACTIONS, LINE, HELP)
+            first = [command for command in self.current_commands if command.runs(self) and command not in last]
+            self._key_line.show([(self._way(command), command) for command in (*first, *last)])
+            self._count_rows()
+
+    def catch_up(self, _: object = None) -> None:
+        """Show the newest data once, however many results have arrived, and reload what is outdated."""
+        if not (self.on_top and self.is_attached):
+            return
+        if self._fleet_shown is not self.fleet:
+            self._fleet_shown = self.fleet
+            self.update_data(self.fleet)
+        now, every = self.session.connection.clock.now(), timedelta(seconds=self.hsmctl_app.every)
+        old = every and now - self._loaded_at >= max(every, self.session.interval(self.reload_seconds))
+        if (self._epoch != self.session.epoch or (old and self.reloads_by_itself)) and not self.busy:
+            self._epoch, self._loaded_at = self.session.epoch, now
+            self.reload()
+
+    def tick(self) -> None:
+        """Update the ages; called every second."""
+        if self.on_top:
+            self.catch_up()
+            self.update_header()
+
+    def on_screen_resume(self) -> None:
+        """Catch up on what happened while another screen was shown."""
+        self.query("ToastRack").set(visible=True)
+        self.tick()
+
+    def on_screen_suspend(self) -> None:
+        """Leave notifications to the window above, so that they are not shown twice."""
+        self.query("ToastRack").set(visible=False)
 
     def is_same(self, other: object) -> bool:
         """Return whether it is the same screen of the same context and region."""
@@ -114,12 +325,6 @@ class BaseScreen(RefreshingScreen):
         """Return the cluster and the selected HSM, as far as the form takes them."""
         known = {"cluster": self.cluster.cluster_id if self.cluster else "", "hsm": self.hsm_id, "hsms": self.hsm_id}
         return {name: (value,) for name, value in known.items() if value and form.field(name)}
-
-    @property
-    def hsm_id(self) -> str:
-        """The id of the selected HSM; empty if the selection is no HSM."""
-        hsms = self.cluster.hsms if self.cluster else ()
-        return next((hsm.hsm_id for hsm in hsms if hsm.hsm_id == self.selected_id), "")
 
     def form_subject(self, form: Form) -> Sequence[Spans]:  # noqa: ARG002 - for the screens that have something to tell
         """Return text that names what the form will change."""
@@ -148,53 +353,6 @@ class BaseScreen(RefreshingScreen):
         self.set_interval(1.0, self.tick)
         self.catch_up()
 
-    def update_data(self, fleet: FleetState) -> None:
-        """Show new data, and open the screen that was waiting for it unless another one was opened meanwhile."""
-        super().update_data(fleet)
-        if self._later and not self._unknown:
-            later, self._later = self._later, None
-            if self.on_top:
-                self.action_go(*later)
-
-    def action_go(self, noun: str, name: str = "") -> None:
-        """Open a screen, for the named or the current cluster. If the clusters are not known yet, open it later."""
-        known = self.session.fleet, self.hsmctl_app.sessions.fleet
-        named = (found for fleet in known if (found := fleet.cluster(name)))
-        cluster = next(named, None) if name else self.cluster
-        if cluster is None and self._unknown and (name or self._about_cluster(noun)):
-            self._later = (noun, name)
-            self.notify(f"{noun} opens when AWS has listed the clusters", markup=False)
-        elif noun == "hsm":
-            self._go_to_hsm(name or self.hsm_id)
-        elif name and cluster is None:
-            same = ", ".join(each.cluster_id for each in known[-1].called(name))
-            self.warn(f"several clusters are called {name}: {same}" if same else f"there is no cluster {name}")
-        else:
-            self.hsmctl_app.go(noun, cluster)
-
-    def _go_to_hsm(self, name: str) -> None:
-        """Open the HSM whose id ends like this; without a name, the cluster's worst."""
-        from hsmctl.screens.state.cluster_problems import worst_hsms_first
-
-        fleet = self.hsmctl_app.sessions.fleet
-        clusters = fleet.clusters or () if name else filter(None, (self.cluster,))
-        found = [(each, hsm) for each in clusters for hsm in worst_hsms_first(each, fleet) if hsm.hsm_id.endswith(name)]
-        if len(found) == 1 or (found and not name):
-            self.hsmctl_app.go("hsm", found[0][0], found[0][1].hsm_id)
-        else:
-            self.warn(f"there is no HSM {name}" if name and not found else "which HSM? :hsm ID")
-
-    async def perform(self, command: UiCommand, argument: str = "") -> None:
-        """Run a command. One of another screen opens that screen first, unless it is a form."""
-        if command.form:
-            self._open_form(command, argument)
-        elif command in self.commands:
-            await super().perform(command, argument)
-        else:
-            self.hsmctl_app.go(screen_of(command.name), self.cluster, self.hsm_id)
-            if isinstance(there := self.app.screen, BaseScreen) and there is not self:
-                there.call_later(there.take_over, command.name, argument)
-
     async def take_over(self, name: str, argument: str) -> None:
         """Run a command that was typed on another screen, as soon as this one has its data."""
         self._handed_over = name, argument
@@ -213,16 +371,110 @@ class BaseScreen(RefreshingScreen):
                 await self.perform(command, argument)
         self.catch_up()
 
+    def action_back(self) -> None:
+        """Remove the filter, or go up the path."""
+        if self.query(FilterLine):
+            self._leave_filter(drop=True)
+        else:
+            self.hsmctl_app.go_up(len(self.path) - 1)
+
+    async def action_filter(self) -> None:
+        """Open the filter line."""
+        if not self.query(FilterLine):
+            await self.mount(FilterLine(), before=self._key_line)
+            self.run_worker(self.table.prepare(), group="prepare", exclusive=True)
+        for line in self.query(FilterLine):
+            line.begin()
+
+    async def action_line(self) -> None:
+        """Open the command line."""
+        await self.ask_line()
+
+    def action_help(self) -> None:
+        """Open the help."""
+        from hsmctl.screens.widgets.help_window import HelpWindow
+
+        self.app.push_screen(HelpWindow(self.path, self.offers()))
+
+    @on(Table.MenuWanted)
+    def action_actions(self) -> None:
+        """Open the menu of everything that can be done here."""
+        from hsmctl.screens.widgets.actions_window import ActionsWindow
+
+        self.table.keep_selection()
+        title = self.selected_id or self.path[-1]
+        self.app.push_screen(ActionsWindow(title, self.offers(), lambda it: self.post_message(KeyLine.Chosen(it))))
+
+    async def action_shell(self, name: str = "") -> None:
+        """Open a shell on a client host; if there are several, ask which."""
+        from hsmctl.screens.client_shell import open_shell
+
+        context = self.session.connection.context
+        hosts = [entry for entry in context.clients if entry.host and name in ("", entry.name)]
+        if len(hosts) == 1:
+            open_shell(self.app, hosts[0], context.ssh_config)
+        elif hosts:
+            await self.ask_line("shell ")
+        else:
+            self.warn(f"there is no client host {name}")
+
+    async def action_sort(self, name: str = "") -> None:
+        """Sort by this column, or by the next one; after the last one, restore the original order."""
+        try:
+            await table_commands.sort(self.table, name)
+        except UsageError as error:
+            self.warn(str(error))
+
+    async def action_turn(self) -> None:
+        """Reverse the sort order."""
+        await table_commands.reverse(self.table)
+
+    def action_hide(self, name: str = "") -> None:
+        """Hide a column, or show it again."""
+        try:
+            table_commands.hide(self.table, name)
+        except UsageError as error:
+            self.warn(str(error))
+
+    async def action_save(self, name: str = "") -> None:
+        """Save what is shown; without a file name, ask for one and suggest some."""
+        if not name:
+            await self.ask_line(f"save {self.arguments(ArgumentKind.FILE)[0]}")
+            return
+        from hsmctl.screens.views.export import save_view
+
+        try:
+            where = await save_view(self.app, self.table, name)
+        except HsmctlError as error:
+            self.warn(f"{error}: {error.hint}")
+        else:
+            self.notify(f"saved {where}", markup=False)
+
+    def action_copy(self) -> None:
+        """Copy the id of the selected item."""
+        if self.selected_id:
+            self.app.copy_to_clipboard(self.selected_id)
+            self.notify(f"copied {self.selected_id}", markup=False)
+
+    def action_go(self, noun: str, name: str = "") -> None:
+        """Open a screen, for the named or the current cluster. If the clusters are not known yet, open it later."""
+        known = self.session.fleet, self.hsmctl_app.sessions.fleet
+        named = (found for fleet in known if (found := fleet.cluster(name)))
+        cluster = next(named, None) if name else self.cluster
+        if cluster is None and self._unknown and (name or self._about_cluster(noun)):
+            self._later = (noun, name)
+            self.notify(f"{noun} opens when AWS has listed the clusters", markup=False)
+        elif noun == "hsm":
+            self._go_to_hsm(name or self.hsm_id)
+        elif name and cluster is None:
+            same = ", ".join(each.cluster_id for each in known[-1].called(name))
+            self.warn(f"several clusters are called {name}: {same}" if same else f"there is no cluster {name}")
+        else:
+            self.hsmctl_app.go(noun, cluster)
+
     def action_form(self, name: str, arguments: str = "") -> None:
         """Open the form of a shell command."""
         self._open_form(next(command for command in self.commands if command.name == name), arguments)
-
-    def _open_form(self, command: UiCommand, arguments: str) -> None:
-        from hsmctl.screens.widgets.wait_window import WaitWindow
-
-        window = WaitWindow()
-        self.app.push_screen(window)
-        self.post_message(self.FormOpened(self, command, arguments, window))
 
     def action_detail_down(self) -> None:
         """Scroll the details down."""
@@ -231,10 +483,6 @@ class BaseScreen(RefreshingScreen):
     def action_detail_up(self) -> None:
         """Scroll the details up."""
         self.detail.scroll_lines(-max(1, self.detail.size.height - 2))
-
-    @on(Header.PathClicked)
-    def _path_clicked(self, event: Header.PathClicked) -> None:
-        self.hsmctl_app.go_up(event.depth)
 
     def action_open(self) -> None:
         """Open the selected item; by default show its details."""
@@ -246,7 +494,7 @@ class BaseScreen(RefreshingScreen):
 
     def action_describe(self) -> None:
         """Open a window with all details of the selected item."""
-        from hsmctl.screens.widgets.text_window import TextWindow
+        from hsmctl.screens.widgets.window import TextWindow
 
         if description := self.describe(min(_WINDOW, self.size.width - 8)):
             self.app.push_screen(TextWindow(*description, subject=self.selected_id))
@@ -255,6 +503,91 @@ class BaseScreen(RefreshingScreen):
         """Compare the cluster's replicas now."""
         if self.cluster:
             self.hsmctl_app.check(self.cluster)
+
+    @on(KeyLine.Chosen)
+    async def _clicked(self, event: KeyLine.Chosen) -> None:
+        await self.perform(event.command)
+
+    @on(FilterLine.Changed)
+    def _filter_changed(self, event: FilterLine.Changed) -> None:
+        self.filter_rows(event.query)
+        self._count_rows()
+
+    @on(FilterLine.Left)
+    def _filter_left(self, event: FilterLine.Left) -> None:
+        self._leave_filter(drop=not event.query)
+
+    @on(CommandLine.Entered)
+    async def _entered(self, event: CommandLine.Entered) -> None:
+        command, arguments = read_line(event.line, self.commands, self)
+        unknown = event.line and f"unknown command {event.line.split()[0]}; esc, then ? lists all commands"
+        if why := why_refused(command, self) if command else unknown:
+            event.asked.refuse(why)
+        elif command and arguments and not (command.takes or command.form or command.noun):
+            event.asked.refuse(f"{command.name} takes no argument")
+        else:
+            self.set_focus(event.asked.origin or self.table)
+            await event.asked.remove()
+            if command:
+                remembered = self.hsmctl_app.remembered
+                self.hsmctl_app.remember(replace(remembered, lines=remembered.with_line(event.line)))
+                await self.perform(command, arguments)
+
+    def _completions(self, line: str) -> Sequence[str]:
+        commands = reachable_commands(self.commands, self) if line else self.commands
+        return completions(line, [command for command in commands if command.runs(self)], self.arguments)
+
+    def _meaning(self, line: str) -> str:
+        """Return what a line would do, or why it cannot be run."""
+        command = read_line(line, self.commands, self)[0] if line else None
+        return why_refused(command, self) or command.help if command else ""
+
+    def _way(self, command: UiCommand) -> str:
+        """Return the first key of a command, or what to type if it has none."""
+        return next(iter(self.keys_of(command)), f":{command.name}")
+
+    @property
+    def _typing(self) -> bool:
+        """Whether the command line or the filter has the focus."""
+        return any(line.has_focus_within for line in self.query("FilterLine, CommandLine"))
+
+    def _leave_filter(self, *, drop: bool) -> None:
+        self.set_focus(self.table)
+        if drop:
+            self.query(FilterLine).remove()
+            self.filter_rows("")
+
+    def _take_keyboard(self) -> None:
+        """Focus the table, unless a line was opened meanwhile: keys can arrive faster than screens are drawn."""
+        if not self._typing:
+            self.set_focus(self.table)
+
+    def _count_rows(self) -> None:
+        for line in self.query(FilterLine):
+            line.say(*self.table.counts)
+
+    def _go_to_hsm(self, name: str) -> None:
+        """Open the HSM whose id ends like this; without a name, the cluster's worst."""
+        from hsmctl.screens.state.cluster_problems import worst_hsms_first
+
+        fleet = self.hsmctl_app.sessions.fleet
+        clusters = fleet.clusters or () if name else filter(None, (self.cluster,))
+        found = [(each, hsm) for each in clusters for hsm in worst_hsms_first(each, fleet) if hsm.hsm_id.endswith(name)]
+        if len(found) == 1 or (found and not name):
+            self.hsmctl_app.go("hsm", found[0][0], found[0][1].hsm_id)
+        else:
+            self.warn(f"there is no HSM {name}" if name and not found else "which HSM? :hsm ID")
+
+    def _open_form(self, command: UiCommand, arguments: str) -> None:
+        from hsmctl.screens.widgets.wait_window import WaitWindow
+
+        window = WaitWindow()
+        self.app.push_screen(window)
+        self.post_message(self.FormOpened(self, command, arguments, window))
+
+    @on(Header.PathClicked)
+    def _path_clicked(self, event: Header.PathClicked) -> None:
+        self.hsmctl_app.go_up(event.depth)
 
     @on(Table.Moved)
     def _moved(self) -> None:

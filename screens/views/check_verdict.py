@@ -5,10 +5,9 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.cluster_problems import check_mark, hsm_mark, replica_mark
+from hsmctl.screens.state.cluster_problems import check_mark, hsm_mark, hsm_problem, replica_mark
 from hsmctl.screens.state.command_list import CEREMONY
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hsm_problem import hsm_problem
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign

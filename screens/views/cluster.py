@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of, worst_hsms_first
+from hsmctl.screens.state.cluster_problems import hsm_mark, hsm_problem, problems_of, problems_of_hsm, worst_hsms_first
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings, form_command, needs_initialization
 from hsmctl.screens.state.command_list import (
     ADD,
@@ -28,7 +28,6 @@ from hsmctl.screens.state.command_list import (
     TIMELINE,
 )
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hsm_problem import hsm_problem, problems_of_hsm
 from hsmctl.screens.state.short_names import state_word, zone_names
 from hsmctl.screens.views import recent_events
 from hsmctl.screens.views.base_screen import Description

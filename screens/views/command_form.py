@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+import click
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.typed_arguments import is_complete, typed_values
 from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, confirm_and_apply, run_covered
 from hsmctl.screens.widgets.completion import paths
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer
-from hsmctl.base.errors import Denied
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, title
+from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
 
@@ -27,6 +28,64 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
     from hsmctl.change.rules.plan import Plan
+
+
+def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None = None) -> FieldValues:
+    """Return the values by field. `shorthand` names the field of a word that stands without its option.
+
+    Raises:
+        UsageError: the command does not take these arguments.
+    """
+    options, words = _parsed(form, text)
+    values = {name: list(given) for name, given in options.items()}
+    free = [field for field in form.fields if not field.option and field.name not in values]
+    for word in words:
+        name = shorthand(word) if shorthand else ""
+        if not name and not free:
+            raise _refusal(form, f"unexpected argument {word}")
+        values.setdefault(name or (free[0] if free[0].several else free.pop(0)).name, []).append(word)
+    for field in form.fields:
+        _check(form, field, values.get(field.name, ()))
+    return values
+
+
+def is_complete(form: Form, values: FieldValues) -> bool:
+    """Return whether every required field has a value."""
+    return all(values.get(field.name) for field in form.fields if field.required)
+
+
+def _parsed(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
+    """Return the values of the options, and the other words. Secrets are no options here: `:` lines are saved."""
+    options = [
+        _option(field) for field in form.fields if (field.option or field.name == "cluster") and not field.secret
+    ]
+    command = click.Command("", params=[*options, click.Argument(["_words"], nargs=-1)], add_help_option=False)
+    try:
+        found = command.make_context("", shlex.split(text)).params
+    except click.ClickException as error:
+        raise _refusal(form, error.format_message()) from None
+    except ValueError as error:
+        raise _refusal(form, str(error)) from None
+    words = found.pop("_words")
+    return {name: ("yes",) if given is True else given for name, given in found.items() if given}, words
+
+
+def _option(field: Field) -> click.Option:
+    names = [*(field.spellings or (f"--{field.name}",)), field.name]
+    return click.Option(names, is_flag=True) if field.kind is FieldKind.FLAG else click.Option(names, multiple=True)
+
+
+def _check(form: Form, field: Field, values: Sequence[str]) -> None:
+    if len(values) > 1 and not field.several:
+        raise _refusal(form, f"{title(field)} takes one value")
+    for value in values:
+        if field.choices and value not in field.choices:
+            raise _refusal(form, f"{title(field)} {value} is not one of {', '.join(field.choices)}")
+
+
+def _refusal(form: Form, why: str) -> UsageError:
+    return UsageError(" ".join(form.path), f"{why[:1].lower()}{why[1:]}".rstrip("."), "press : and ↑ to correct it")
+
 
 _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
@@ -37,8 +96,15 @@ def open_form(screen: BaseScreen, window: WaitWindow, command: UiCommand, argume
     run_covered(screen, window, lambda window: _opened(screen, window, command, arguments))
 
 
+def _read_form(path: Sequence[str]) -> Form:
+    """Runs on a thread, because it imports the command tree."""
+    from hsmctl.app import forms
+
+    return forms.form(path)
+
+
 async def _opened(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
-    form = await call(partial(screen.hsmctl_app.forms.form, command.form))
+    form = await call(partial(_read_form, command.form))
     typed = typed_values(form, arguments, command.shorthand)
     named = {*typed, *(("keys",) if "terms" in typed else ())}
     rest = replace(form, fields=tuple(field for field in form.fields if field.name not in named))
@@ -96,11 +162,13 @@ class _FormRun:
             await self.ask(shown.filled, at_once=False)
 
     def _run(self, values: FieldValues) -> FormAnswer:
+        from hsmctl.app import forms
+
         app = self.screen.hsmctl_app
         if self.form.changes and not self.session.arming.armed:
             raise Denied(" ".join(self.form.path), "changes are not allowed", "type :arm, then open the form again")
         app.approval_file = next(iter(values.get(_APPROVAL, ())), "") or app.approval_file
-        return app.forms.fill(self.session.connection, self.form, values)
+        return forms.fill(self.session.connection, self.form, values)
 
     def _finish(self, answer: FormAnswer | Future[FormAnswer] | None) -> None:
         app = self.screen.hsmctl_app
@@ -131,7 +199,7 @@ def _given(plan: Plan) -> Callable[[], Plan]:
 
 def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     """Show the output of a command."""
-    from hsmctl.screens.widgets.text_window import TextWindow
+    from hsmctl.screens.widgets.window import TextWindow
 
     title = f"{' '.join(form.path)}{f' · exit {answer.code}' if answer.code else ''}"
     screen.app.push_screen(TextWindow(title, list(_lines(answer.lines))))

@@ -2,31 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from functools import partial
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
-from hsmctl.screens.state.audit_tail import AuditTail
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import hsm_mark
+from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of_hsm
 from hsmctl.screens.state.command import UiCommand, bindings
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, NET, REMOVE, REPLACE, SESSIONS, SINCE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.hsm_problem import problems_of_hsm
 from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
 from hsmctl.screens.views.base_screen import Description, Location
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.hsm_details import client_lines, history_plots, hsm_description
-from hsmctl.screens.views.timeline import parse_time
-from hsmctl.screens.views.timeline_rows import EVENT_COLUMNS, TimelineRow, event_details
+from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
 from hsmctl.screens.widgets.facts import hsm_facts, problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.text_window import TextWindow
+from hsmctl.screens.widgets.window import TextWindow
 from textual import work
 from textual.app import ComposeResult
 from textual.containers import Container
@@ -35,9 +33,45 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import lasting
+from hsmctl.base.text_format import counted, lasting
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
-from hsmctl.status.rules.timeline import Importance
+from hsmctl.status.rules.timeline import Importance, TimelineEvent, of_stream
+
+_LATE = timedelta(minutes=15)
+"""How far each further reading of the audit log goes back, because entries can be delivered late."""
+_KEPT = 5_000
+"""Largest number of entries shown."""
+
+
+class AuditTail(NamedTuple):
+    """The entries read so far."""
+
+    entries: Sequence[AuditEntry] = ()
+    events: Sequence[TimelineEvent] = ()
+    """The entries and the gaps between them, newest first."""
+    until: datetime | None = None
+    gap: str = ""
+    """Why entries may be missing."""
+
+    def continued(self, connection: Connection, cluster_id: str, hsm_id: str, since: datetime) -> AuditTail:
+        """Add the new entries, on a thread.
+
+        Raises:
+            HsmctlError: CloudWatch Logs cannot be read.
+        """
+        now = connection.clock.now()
+        found = connection.use(AwsAuditLog).entries(cluster_id, hsm_id, max(since, (self.until or since) - _LATE), now)
+        known = dict.fromkeys((*self.entries, *found.entries))
+        entries = list(known)[-_KEPT:]
+        events = sorted(of_stream(hsm_id, entries, now), key=lambda event: event.at)[::-1]
+        gap = f"the audit log has {counted(found.unreadable, 'unreadable event')}" if found.unreadable else ""
+        return AuditTail(
+            entries, events, now, f"only the newest {_KEPT:,} entries are shown" if len(known) >= _KEPT else gap
+        )
+
 
 LONGEST = timedelta(days=15)
 """CloudWatch keeps values of one minute for this time."""

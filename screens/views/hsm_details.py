@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
+from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hsm_problem import problems_of_hsm
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.widgets.detail import fact_lines, in_columns, note_lines

@@ -1,4 +1,7 @@
-"""The keys of a cluster as one replica lists them, and details of the selected key."""
+"""The keys of a cluster as one replica lists them, and details of the selected key.
+
+Each form takes the options of the shell command.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +15,9 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, SYNC
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.key_commands import KEYS, MARK
-from hsmctl.screens.views.key_details import KEY_COLUMNS, finding_fact, key_facts
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
@@ -33,8 +35,102 @@ from hsmctl.base.text_format import age
 from hsmctl.key.keys import Listing
 from hsmctl.key.rules.lint import lint
 from hsmctl.key.rules.lint_rules import Violation
-from hsmctl.token.rules.key import Identity, Key
+from hsmctl.token.rules.key import Identity, Key, MaterialKind, text
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
+
+
+def _form(verb: str, says: str, *, changes: bool = True, key: str = "") -> UiCommand:
+    """Make the command that opens the form of `hsmctl key VERB`."""
+    return UiCommand(name=verb, help=says, form=("key", verb), changes=changes, key=key)
+
+
+GENERATE = _form("generate", "create a key for one purpose")
+MARK = UiCommand(name="mark", help="mark or unmark the selected key, and go to the next", key="space")
+MARK_ALL = UiCommand(name="mark_all", help="mark all keys shown, or unmark them", key="asterisk,m")
+EXPORT = _form("export", "write a public key or a certificate to a file", changes=False)
+SIGN = _form("sign", "sign a file with this key", changes=False)
+VERIFY = _form("verify", "verify a signature with this key", changes=False)
+KEYS = (
+    MARK,
+    MARK_ALL,
+    GENERATE,
+    _form("import", "import a key or a certificate from a file"),
+    EXPORT,
+    _form("wrap", "export this key, encrypted (wrapped) with another key"),
+    _form("unwrap", "import a wrapped key"),
+    _form("copy", "copy the marked keys, or this one, to another token")._replace(name="copy_keys"),
+    SIGN,
+    VERIFY,
+    _form("mac", "compute the MAC of a file with this key", changes=False),
+    _form("encrypt", "encrypt a file with this key", changes=False),
+    _form("decrypt", "decrypt a file with this key", changes=False),
+    _form("derive", "derive a secret from this key"),
+    _form("csr", "create a certificate signing request for this key", changes=False),
+    _form("selfsign", "create a self-signed certificate for this key", changes=False),
+    _form("issue", "issue a certificate for a request with this CA key", changes=False),
+    _form("set", "change attributes of this key"),
+    _form("rename", "change the label of this key"),
+    _form("rotate", "create a new key that replaces this one"),
+    _form("disable", "disable the marked keys, or this one"),
+    _form("enable", "enable the marked keys, or this one"),
+    _form("delete", "delete the marked keys, or this one"),
+)
+
+
+_USES = ("extractable", "encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
+"""Attributes shown in a column: whether a key can be exported, and what it can do."""
+
+
+MATERIALS = {
+    MaterialKind.PUBLIC: "public key",
+    MaterialKind.MODULUS: "modulus",
+    MaterialKind.CHECK_VALUE: "check value (24 bits)",
+}
+"""Sources of a fingerprint, in words."""
+
+
+def finding_fact(finding: Violation) -> Fact:
+    """Return a broken lint rule and how to fix it."""
+    return finding.rule.rule_id, f"{finding.saw}; {ui_hint(finding.rule.fix)}"
+
+
+def key_facts(key: Key) -> Iterable[Fact]:
+    """Return the facts that the listing contains. Text from the token is made printable."""
+    yield "label", text(key.identity.label)
+    yield "id", key.identity.key_id.hex()
+    yield "class", str(key.identity.object_class)
+    yield "type", key.algorithm
+    yield "attributes", " ".join(sorted(key.attributes))
+    yield "fingerprint", f"{key.material.digest.hex()}" if key.material else "none; this object cannot be compared"
+    yield "computed from", MATERIALS[key.material.kind] if key.material else ""
+
+
+def _uses(key: Key) -> str:
+    return " ".join(name for name in _USES if name in key.attributes)
+
+
+def _fingerprint(key: Key) -> str:
+    return key.material.digest[:4].hex() if key.material else "–"
+
+
+KEY_COLUMNS: tuple[TableColumn[Key], ...] = (
+    TableColumn(heading=("KEY",), text=lambda key: str(key.identity), role=TextRole.STRONG, width=20, grows=True),
+    TableColumn(
+        heading=("CLASS",), text=lambda key: str(key.identity.object_class), width=10, grows=True, from_width=70
+    ),
+    TableColumn(heading=("TYPE",), text=lambda key: key.algorithm, width=9, grows=True),
+    TableColumn(
+        heading=("ID",),
+        text=lambda key: key.identity.key_id.hex(),
+        role=TextRole.MUTED,
+        width=8,
+        grows=True,
+        from_width=100,
+    ),
+    TableColumn(heading=("USES",), text=_uses, role=TextRole.MUTED, width=16, grows=True),
+    TableColumn(heading=("PRINT",), text=_fingerprint, role=TextRole.MUTED, width=8, from_width=100),
+)
+
 
 _READING = (((f"{Mark.PENDING.glyph} reading the keys from an HSM", TextRole.ACCENT),),)
 _NO_KEY = (

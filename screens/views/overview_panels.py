@@ -11,8 +11,7 @@ from hsmctl.screens.state.cluster_problems import finding_mark, hsm_mark
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.check_verdict import hsm_tiles
-from hsmctl.screens.widgets.column import merge_spans
-from hsmctl.screens.widgets.column_widths import share_room
+from hsmctl.screens.widgets.column import merge_spans, share_room
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
 from hsmctl.screens.widgets.plot import gauge

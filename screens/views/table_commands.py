@@ -6,16 +6,16 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.screens.widgets.table_rows import SortOrder
+from hsmctl.screens.widgets.table import SortOrder
 
 from hsmctl.base.errors import UsageError
 
 if TYPE_CHECKING:
-    from hsmctl.screens.session_app import SessionApp
+    from hsmctl.screens.app import HsmctlApp
     from hsmctl.screens.widgets.table import Table
 
 
-def restore(table: Table[Any], app: SessionApp) -> None:
+def restore(table: Table[Any], app: HsmctlApp) -> None:
     """Restore the saved sort order and hidden columns, and save them when they change."""
     name = str(table.id)
     table.rows.order = SortOrder.parse(app.remembered.orders.get(name, ""))
@@ -23,7 +23,7 @@ def restore(table: Table[Any], app: SessionApp) -> None:
     table.on_arranged = partial(_remember, app)
 
 
-def _remember(app: SessionApp, table: Table[Any]) -> None:
+def _remember(app: HsmctlApp, table: Table[Any]) -> None:
     name, remembered = str(table.id), app.remembered
     orders = {**remembered.orders, name: str(table.rows.order or "")}
     hidden = {**remembered.hidden, name: tuple(sorted(table.hidden))}

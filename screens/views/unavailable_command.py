@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.command import Situation, UiCommand, has_client_host, in_lab, needs_initialization
+from hsmctl.screens.state.command import UiCommand, has_client_host, in_lab, needs_initialization
 from hsmctl.screens.views.registry import commands_by_screen
+
+if TYPE_CHECKING:
+    from hsmctl.screens.views.base_screen import BaseScreen
 
 
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
@@ -15,7 +19,7 @@ def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return exact or (beginning[0] if len(beginning) == 1 else None)
 
 
-def reachable_commands(own: Sequence[UiCommand], screen: Situation) -> tuple[UiCommand, ...]:
+def reachable_commands(own: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand, ...]:
     """Return a screen's commands, then those of other screens that have other names.
 
     `:sign`, `:verify` and `:csr` mean the steps of the initialization only while the cluster needs one.
@@ -32,7 +36,7 @@ def screen_of(name: str) -> str:
     return next((noun for noun, command in commands_by_screen() if command.name == name and noun != "fleet"), "fleet")
 
 
-def read_line(line: str, own: Sequence[UiCommand], screen: Situation) -> tuple[UiCommand | None, str]:
+def read_line(line: str, own: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand | None, str]:
     """Return the command of a `:` line and its arguments. The shell's spelling counts too: `cluster scale --to 8`."""
     line = line.removeprefix("hsmctl ").strip()
     commands = reachable_commands(own, screen)
@@ -46,7 +50,7 @@ def read_line(line: str, own: Sequence[UiCommand], screen: Situation) -> tuple[U
     return exact or find_command(name, usable) or find_command(name, commands), arguments.strip()
 
 
-def why_unavailable(command: UiCommand, screen: Situation) -> str:
+def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
     """Return why a command cannot be used now, in a few words; empty if it can."""
     if command.runs(screen):
         return ""
@@ -59,7 +63,7 @@ def why_unavailable(command: UiCommand, screen: Situation) -> str:
     return f"the cluster is {screen.cluster.state.upper()}" if screen.cluster else "select a cluster first"
 
 
-def why_refused(command: UiCommand, screen: Situation) -> str:
+def why_refused(command: UiCommand, screen: BaseScreen) -> str:
     """Return why a command cannot be used now, as a sentence; empty if it can."""
     why = why_unavailable(command, screen)
     return why and f"{command.name} {'changes something' if command.available(screen) else 'is not possible'}; {why}"

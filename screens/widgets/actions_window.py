@@ -9,8 +9,8 @@ from hsmctl.screens.state.command import Offer, UiCommand, keycaps
 from hsmctl.screens.state.command_list import COMMON
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole
-from hsmctl.screens.widgets.reading_window import ReadingWindow
 from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.window import ReadingWindow
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType

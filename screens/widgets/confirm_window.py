@@ -11,11 +11,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from textwrap import wrap
 from typing import ClassVar
 
-from hsmctl.screens.state.confirmation import deleted_name
 from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.widgets.glyph import ROLES, Span, Spans, TextRole, content, role, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window_size import fit_text
+from hsmctl.screens.widgets.window import fit_text
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -24,9 +23,42 @@ from textual.content import Content
 from textual.screen import ModalScreen
 from textual.widgets import Button, Input, Static
 
+from hsmctl.access.actions import AccessAction
 from hsmctl.base.marks import GRADES, Mark
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.key.rules.change_steps import KeyAction
+
+
+def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
+    """Return the id or name of the one thing that the plan deletes, or its target; empty if all can be undone.
+
+    `done` are the numbers of steps that are already done; `target` is the plan's own by default.
+    """
+    left = [step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY]
+    if not left:
+        return ""
+    names = {_name(step) for step in left}
+    name = names.pop() if len(names) == 1 else ""
+    return name if _can_be_typed(name) else target or plan.target
+
+
+def _name(step: Step) -> str:
+    """Return the id or name of what a step deletes; empty if it concerns the whole target."""
+    match step.action:
+        case ClusterAction.DELETE_HSM:
+            return step.inputs.get("hsm", "")
+        case AccessAction.DELETE_USER:
+            return step.inputs.get("name", "")
+        case KeyAction.DELETE_KEY | KeyAction.COPY_KEY:
+            return bytes.fromhex(step.inputs.get("label", "")).decode(errors="replace") or step.inputs.get("id", "")
+    return ""
+
+
+def _can_be_typed(name: str) -> bool:
+    return bool(name) and name.isascii() and name.isprintable() and name == name.strip()
+
 
 _WINDOW = 110
 """Largest width of the window."""

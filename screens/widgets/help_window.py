@@ -10,8 +10,8 @@ from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.command_list import COMMON, SECTIONS
 from hsmctl.screens.widgets.detail import Detail, side_by_side
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-from hsmctl.screens.widgets.reading_window import ReadingWindow
 from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.window import ReadingWindow
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import VerticalScroll

@@ -8,7 +8,7 @@ from typing import ClassVar
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window_size import fit_text
+from hsmctl.screens.widgets.window import fit_text
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType

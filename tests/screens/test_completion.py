@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from threading import Event
@@ -89,9 +89,9 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
     seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slow = Slow()
+    monkeypatch.setattr(forms, "fill", slow.fill)
     monkeypatch.setattr(windows, "FORM_SECONDS", seconds)
     async with _at_keys(World()) as stage:
-        stage.app.forms = slow
         await stage.enter("generate")
         await stage.sees("label *")
         await stage.pilot.press("ctrl+j")
@@ -112,13 +112,10 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
 
 
 class Slow:
-    """Forms whose command waits for a signal before it returns."""
+    """A command that waits for a signal before it returns."""
 
     def __init__(self) -> None:
         self.began, self.go = Event(), Event()
-
-    def form(self, path: Sequence[str]) -> Form:
-        return forms.form(path)
 
     def fill(self, connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         self.began.set()

@@ -54,7 +54,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         replace(made.consoles.cluster.keys[0], coverage="inconsistent"),
         *made.consoles.cluster.keys[1:],
     )
-    made.fleet.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
+    made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
         await stage.sees_line("✖ not in sync: 3 findings")

@@ -10,7 +10,7 @@ import pytest
 from hsmctl.screens.state.command_list import COMMON, NOUNS
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.cluster import FORMS
-from hsmctl.screens.views.key_commands import KEYS
+from hsmctl.screens.views.key import KEYS
 from hsmctl.screens.views.kms import KMS_FORMS
 from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.stage import Stage, staged

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.views.key_commands import KEYS
+from hsmctl.screens.views.key import KEYS
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.form_window import Choice, FormWindow
 from support.screens.stage import Stage, opened, staged

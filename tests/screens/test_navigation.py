@@ -12,7 +12,7 @@ from hsmctl.screens.client_shell import ssh_command
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.hints import UI_NAMES, ui_hint
-from hsmctl.screens.state.typed_arguments import typed_values
+from hsmctl.screens.views.command_form import typed_values
 from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.plot import bar_lines, over_time

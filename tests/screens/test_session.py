@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.session_app import AWS_EVERY, LAB_EVERY
+from hsmctl.screens.app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile
 from hsmctl.screens.views.custom_keys import checked_keys
 from hsmctl.screens.widgets.prompt import CommandLine
 from hsmctl.screens.widgets.theme import checked_theme as checked_theme
+from support.screens.contexts import configured
 from support.screens.stage import Stage, opened, staged
 from support.world import World, three_hsms
 from textual.widgets import Input
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.connection import Connection
 
 AWS = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="eu-central-1")
 
@@ -88,10 +87,10 @@ async def test_a_real_account_is_asked_less_often() -> None:
         assert stage.app.every == AWS_EVERY
 
 
-async def test_another_context_is_another_fleet_with_nothing_left_open_or_armed() -> None:
+async def test_another_context_is_another_fleet_with_nothing_left_open_or_armed(tmp_path: Path) -> None:
     there = World()
     there.plane.held = {"cluster-zzz": replace(three_hsms(), cluster_id="cluster-zzz", tags={"Name": "payments"})}
-    async with staged(World().hsmctl(), elsewhere=FakeElsewhere({"prod": there.hsmctl(AWS)})) as stage:
+    async with staged(World().hsmctl(), other_contexts=configured(tmp_path, there.hsmctl(AWS))) as stage:
         await stage.enter("arm")
         await stage.press("s")
         await stage.sees("fleet ▸ lab ▸ sync")
@@ -102,17 +101,17 @@ async def test_another_context_is_another_fleet_with_nothing_left_open_or_armed(
         assert len(stage.app.screen_stack) == 1
         assert stage.app.every == AWS_EVERY
         await stage.enter("context nowhere")
-        await stage.sees("no context nowhere")
+        await stage.sees("context nowhere: ")
         await stage.sees_line("payments", "ACTIVE")
 
 
-async def test_another_region_is_asked_for_by_name() -> None:
-    elsewhere = FakeElsewhere({"eu-west-1": World().hsmctl(replace(AWS, region="eu-west-1"))})
-    async with staged(World().hsmctl(), elsewhere=elsewhere) as stage:
+async def test_another_region_is_asked_for_by_name(tmp_path: Path) -> None:
+    here, there = World().hsmctl(AWS), World().hsmctl(replace(AWS, region="eu-west-1"))
+    async with staged(here, other_contexts=configured(tmp_path, here, there)) as stage:
         await stage.enter("region eu-west-1")
         await stage.settle()
         await stage.sees_line("fleet", "prod")
-        assert elsewhere.asked == [("lab", "eu-west-1")]
+        assert stage.app.session.connection is there
 
 
 async def test_keys_of_the_operator_replace_ours_and_the_line_of_keys_says_so() -> None:
@@ -203,26 +202,6 @@ def test_the_last_lines_are_kept_each_once(tmp_path: Path) -> None:
     assert len(remembered.with_line("7")) == 200
     PreferencesFile(tmp_path / "ui.json").keep(remembered)
     assert json.loads((tmp_path / "ui.json").read_text())["v"] == 1
-
-
-class FakeElsewhere:
-    """Contexts in memory."""
-
-    def __init__(self, known: dict[str, Connection]) -> None:
-        self.known = known
-        self.asked: list[tuple[str | None, str | None]] = []
-
-    def contexts(self) -> Sequence[str]:
-        return list(self.known)
-
-    def regions(self) -> Sequence[str]:
-        return ()
-
-    def open(self, context: str | None, region: str | None) -> Connection:
-        self.asked.append((context, region))
-        if (region or context) not in self.known:
-            raise Conflict(f"no context {context}", "there is none", "hsmctl config show")
-        return self.known[str(region or context)]
 
 
 def _typed(stage: Stage) -> str:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import UnopenedContext, open_contexts
 from hsmctl.screens.state.short_names import region_word
+from support.screens.contexts import configured
 from support.screens.stage import Stage, staged
 from support.world import World, three_hsms
 
@@ -22,7 +21,7 @@ PROD = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", reg
 STAGING = replace(PROD, name="staging", region="eu-central-1", protect=False)
 
 
-async def test_the_fleet_holds_the_clusters_of_all_places_and_says_which_is_where(tmp_path: Path) -> None:
+async def test_the_fleet_holds_the_clusters_of_all_regions_and_says_which_is_where(tmp_path: Path) -> None:
     prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging]) as stage:
         await stage.sees_line("CLUSTER", "CONTEXT", "REGION")
@@ -31,7 +30,7 @@ async def test_the_fleet_holds_the_clusters_of_all_places_and_says_which_is_wher
         await stage.sees_line("fleet", "2 regions")
 
 
-async def test_one_place_needs_no_columns_that_tell_places_apart(tmp_path: Path) -> None:
+async def test_one_region_needs_no_columns_that_tell_regions_apart(tmp_path: Path) -> None:
     async with staged(_region("payments", PROD, tmp_path)[1]) as stage:
         await stage.sees_line("payments", "3/3")
         await stage.misses("CONTEXT")
@@ -101,49 +100,30 @@ async def test_a_context_that_makes_no_sense_is_a_row_too(tmp_path: Path) -> Non
 
 async def test_several_are_named_after_a_command_and_all_regions_by_one_word(tmp_path: Path) -> None:
     prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
-    elsewhere = Known({("prod", None): prod, ("staging", None): staging, ("prod", "eu-central-1"): staging})
-    async with staged(_region("here", PROD, tmp_path)[1], elsewhere=elsewhere, size=(120, 24)) as stage:
+    central = _region("sandbox", replace(PROD, region="eu-central-1"), tmp_path)[1]
+    contexts = configured(tmp_path, prod, staging, central)
+    async with staged(_region("here", PROD, tmp_path)[1], other_contexts=contexts, size=(120, 24)) as stage:
         await stage.enter("context prod,staging,nowhere")
         await stage.settle()
         await stage.sees_line("payments", "prod")
         await stage.sees_line("sandbox", "staging")
-        await stage.sees_line("▒ nowhere", "there is none")
+        await stage.sees_line("▒ nowhere", "context nowhere")
         await _on(stage, "payments")
         await stage.enter("region all")
         await stage.settle()
-        assert elsewhere.asked[-1] == ("prod", "eu-central-1")
+        assert stage.app.session.connection is central
         await stage.sees_line("sandbox", "3/3")
         await stage.misses("CONTEXT")
 
 
-def test_no_place_at_all_is_the_reason_of_the_first() -> None:
-    with pytest.raises(Conflict, match="nowhere"):
-        open_contexts(Known({}), ["nowhere", "never"], [])
+def test_no_context_at_all_is_the_reason_of_the_first(tmp_path: Path) -> None:
+    with pytest.raises(HsmctlError, match="nowhere"):
+        open_contexts(configured(tmp_path), ["nowhere", "never"], [])
 
 
 def test_regions_are_short_as_the_ids_of_their_zones() -> None:
     names = ("eu-central-1", "us-east-1", "ap-southeast-2", "us-gov-west-1", "mars")
     assert [region_word(name) for name in names] == ["euc1", "use1", "apse2", "usgovw1", "mars"]
-
-
-class Known(OtherContexts):
-    """Contexts and regions in memory."""
-
-    def __init__(self, known: dict[tuple[str | None, str | None], Connection]) -> None:
-        self.known = known
-        self.asked: list[tuple[str | None, str | None]] = []
-
-    def contexts(self) -> Sequence[str]:
-        return [str(context) for context, region in self.known if region is None]
-
-    def regions(self) -> Sequence[str]:
-        return ()
-
-    def open(self, context: str | None, region: str | None) -> Connection:
-        self.asked.append((context, region))
-        if (context, region) not in self.known:
-            raise Conflict(f"no context {context}", "there is none", "hsmctl config show")
-        return self.known[context, region]
 
 
 def _region(name: str, context: Context, folder: Path, error: HsmctlError | None = None) -> tuple[World, Connection]:

@@ -6,25 +6,22 @@ import os
 import re
 import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
 
 import click
 
 from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
+from hsmctl.base.settings_loader import config_path, read_ui
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb
-
-if TYPE_CHECKING:
-    from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
-    from hsmctl.connection import Connection
 
 _PICTURE = FileKind(mode=0o600, failure=UsageError)
 _SMALLEST, _LARGEST = 20, 500
@@ -77,27 +74,23 @@ def noun(
     contexts: str,
 ) -> int:
     """Open the terminal UI."""
-    from hsmctl.base.settings_loader import config_path, read_ui
-
     found = read_ui(config_path(session.environ))
     ui = replace(found, theme=theme or found.theme)
     if (line is None) != (file is None):
         raise UsageError("ui", "--screenshot and --out must be given together", "--screenshot fleet --out fleet.svg")
-    forms, elsewhere = _Forms(), _Elsewhere(session)
-    places = {"contexts": split_names(contexts), "regions": split_names(regions)}
+    shown = {"contexts": split_names(contexts), "regions": split_names(regions)}
     # Imported by name: commands must stay free of Textual.
     screens: Any = import_module("hsmctl.screens")
     if line is not None and file is not None:
-        picture = partial(screens.screenshot, session.connection, ui, line, size=size, keys=split_names(keys))
-        return _draw(session, file, partial(picture, forms=forms, elsewhere=elsewhere, **places))
+        picture = partial(screens.screenshot, session, ui, line, size=size, keys=split_names(keys), **shown)
+        return _draw(session, file, picture)
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
         raise UsageError("ui", "it needs a terminal", "hsmctl status shows problems without one")
-    connection = session.connection
-    with _log(connection.settings.state_folder) as stream:
+    with _log(session.connection.settings.state_folder) as stream:
         session.log_to(stream)
         if callable(signal.getsignal(signal.SIGINT)):
-            signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio replaces only this handler by its own
-        return int(screens.run(connection, ui, elsewhere, forms, **places))
+            signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio reshown only this handler by its own
+        return int(screens.run(session, ui, **shown))
 
 
 def _draw(session: Session, file: Path, picture: Callable[[], str]) -> int:
@@ -107,52 +100,6 @@ def _draw(session: Session, file: Path, picture: Callable[[], str]) -> int:
         drawn = picture()
     write_output(file, _PICTURE, drawn.encode())
     return ExitCode.OK
-
-
-class _Elsewhere:
-    """The configured contexts, and the lab if there is one."""
-
-    def __init__(self, session: Session) -> None:
-        self.session = session
-
-    def contexts(self) -> Sequence[str]:
-        """Return their names."""
-        from hsmctl.base.settings_loader import LAB, config_path, folders, read
-
-        lab = (folders(self.session.environ).lab_home / "context.toml").exists()
-        return sorted([*read(config_path(self.session.environ)), *([LAB] if lab else [])])
-
-    def regions(self) -> Sequence[str]:
-        """Return the regions named in the configuration."""
-        from hsmctl.base.settings_loader import config_path, read
-
-        known = read(config_path(self.session.environ)).values()
-        return sorted({context.region for context in known if context.region})
-
-    def open(self, context: str | None, region: str | None) -> Connection:
-        """Return the services for another context or region; None means the current one."""
-        from hsmctl.base.settings_loader import load
-
-        flags = self.session.flags
-        bent = flags if context is None else replace(flags, context=context, lab=False)
-        bent = replace(bent, region=region) if region else bent
-        return self.session.connected(load(bent, self.session.environ))
-
-
-class _Forms:
-    """The commands as forms, imported when the first form opens so that the first frame does not wait for them."""
-
-    def form(self, path: Sequence[str]) -> Form:
-        """Return the form of a command."""
-        from hsmctl.app.forms import form
-
-        return form(path)
-
-    def fill(self, connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
-        """Run a filled-in form."""
-        from hsmctl.app.forms import fill
-
-        return fill(connection, form, filled)
 
 
 def _log(folder: Path) -> TextIO:

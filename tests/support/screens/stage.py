@@ -14,7 +14,6 @@ from textual.events import Paste
 from textual.pilot import Pilot
 from textual.widgets._toast import Toast
 
-from hsmctl.app import forms as form_runner
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
 
@@ -110,7 +109,7 @@ async def staged(
     **options: Any,
 ) -> AsyncIterator[Stage]:
     """Run the app with a connection and further options."""
-    app = HsmctlApp(connection, forms=form_runner, **options)
+    app = HsmctlApp(connection, **options)
     async with app.run_test(size=size, notifications=True) as pilot:
         stage = Stage(app, pilot)
         if settled:

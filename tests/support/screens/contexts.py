@@ -1,0 +1,30 @@
+"""A configuration file with contexts to switch to."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+
+from hsmctl.screens.state.other_contexts import OtherContexts
+
+from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.cli.output import Output
+from hsmctl.cli.session import Session
+from hsmctl.connection import Connection
+
+
+def configured(folder: Path, *connections: Connection) -> OtherContexts:
+    """The contexts of these connections. Of several with one name, the first has the configured region."""
+    known = {(each.context.name, each.context.region): each for each in connections}
+    regions = dict(reversed(known.keys()))
+    file = folder / "config.toml"
+    file.write_text("".join(f'[context.{name}]\nregion = "{region}"\n' for name, region in regions.items()))
+    file.chmod(0o600)
+    command = Session(
+        out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}),
+        environ={"HSMCTL_CONFIG": str(file), "HSMCTL_STATE_HOME": str(folder), "HSMCTL_LAB_HOME": str(folder / "lab")},
+        playbook=playbook_of,
+        with_warnings=with_warnings,
+        connect=lambda settings, _: known[settings.context.name, settings.context.region],
+    )
+    return OtherContexts(command)
