@@ -25,7 +25,7 @@ class IntegrationChecks(Service):
         self, names: Sequence[str] = (), hosts: Sequence[str] = (), password_file: str = "", *, seconds: float
     ) -> list[CheckedIntegration]:
         """Check the named integrations, or all; raises Conflict if it is certain that a named one does not exist."""
-        clock = self.connection.clock
+        clock = self.clock
         deadline, listing = clock.monotonic() + seconds, self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
         chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
         if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):

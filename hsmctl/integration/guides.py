@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, Interrupted
-from hsmctl.base.findings import Finding
+from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.rules.finding import bad, ok, unread, warn
@@ -24,7 +24,7 @@ class IntegrationGuides(Service):
         self, product: str, cluster: Cluster, given: GuideValues, password_file: str
     ) -> tuple[tuple[GuideStep, ...], tuple[Finding, ...]]:
         """The steps, and the state of the cluster, the crypto user and the keys."""
-        context = self.connection.context
+        context = self.context
         token = next((each for each in context.tokens if each.cluster == cluster.cluster_id), None)
         values = replace(
             given,
@@ -35,7 +35,11 @@ class IntegrationGuides(Service):
         )
         labels = vault_labels(values.key) if product == "vault" else tuple(filter(None, [values.key]))
         user = self._user(cluster, values.crypto_user)
-        keys = self._keys(cluster, values.crypto_user, password_file, labels) if labels and user.level != "bad" else ()
+        keys = (
+            self._keys(cluster, values.crypto_user, password_file, labels)
+            if labels and user.level is not FindingLevel.BAD
+            else ()
+        )
         return tuple(GUIDES[product](values)), (cluster_finding(cluster), user, *keys)
 
     def _user(self, cluster: Cluster, name: str) -> Finding:

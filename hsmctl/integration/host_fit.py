@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.host import LAYOUTS, HostFile, HostSoftware, configured_user, layout_of, main_file
 from hsmctl.integration.rules.integration import HsmLibrary, Integration, Product
 from hsmctl.integration.rules.libraries import NEEDS
 from hsmctl.integration.rules.oracle import homes_in
-
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
 
 
 def with_product(integration: Integration, host: ServiceHost) -> Integration:

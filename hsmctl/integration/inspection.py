@@ -6,20 +6,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property, partial
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.secret import Secret
 from hsmctl.connection import Connection
-from hsmctl.integration.host_runners import handshake_findings
+from hsmctl.integration.host_steps import handshake_findings
 from hsmctl.integration.io.certificates import read_certificates
+from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import host_checks, key_checks, oracle
 from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_fields
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
-from hsmctl.integration.rules.files import parts_of, paths_of
+from hsmctl.integration.rules.files import foreign_files, foreign_finding, parts_of, paths_of
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn, worst
-from hsmctl.integration.rules.foreign_files import foreign_files, foreign_finding
 from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import configuration_tests
 from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Integration, Product, ServiceKey
@@ -30,9 +29,6 @@ from hsmctl.integration.token_environment import known_values, redacted_values
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
-
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
 
 _KEY_FOLDERS = ("/etc/ssl", "/etc/pki", "/etc/hsmctl")
 
@@ -50,15 +46,15 @@ class ServiceLogin:
 class IntegrationInspection:
     """The check of one integration on its connected host."""
 
-    services: Connection
+    connection: Connection
     host: ServiceHost
     one: Integration
     access: ServiceLogin | HsmctlError
 
     def findings(self) -> Iterator[Finding]:
         """Causes first, then what follows from them."""
-        one, around = self.one, Surroundings(self.services, self.host, self.one)
-        foreign = foreign_files(one, self._parts, one, self._files)
+        one, around = self.one, Surroundings(self.connection, self.host, self.one)
+        foreign = foreign_files(one, self._parts, one, self._present)
         files = [*self._login(), *([foreign_finding(one, foreign)] if foreign else [])]
         files += host_checks.file_findings(one, self._parts, self._files)
         files += host_checks.rights_findings(one, self._parts, self._files)
@@ -88,8 +84,12 @@ class IntegrationInspection:
         return self.host.service(self.one)
 
     @cached_property
+    def _present(self) -> Mapping[str, HostFile]:
+        return self.host.files.read([*paths_of(self.one), self.one.path(), self.one.lab_folder], dangling=True)
+
+    @cached_property
     def _files(self) -> Mapping[str, HostFile]:
-        return self.host.files.read([*paths_of(self.one), self.one.path(), self.one.lab_folder])
+        return {path: file for path, file in self._present.items() if not file.dangling}
 
     @cached_property
     def _stored_pin(self) -> Secret:
@@ -98,7 +98,7 @@ class IntegrationInspection:
     @cached_property
     def _parts(self) -> Sequence[FilePart]:
         """The files for the PIN that the host has; `_login` says whether that is the right one."""
-        values = known_values(self.services, self.host, self.one)
+        values = known_values(self.connection, self.host, self.one)
         return parts_of(self.one, self._stored_pin.reveal().rstrip("\r\n"), values)
 
     @cached_property
@@ -109,7 +109,7 @@ class IntegrationInspection:
         user, _, password = self._stored_pin.reveal().rstrip("\r\n").partition(":")
         if self.access.login is None and (user != self.one.crypto_user or not password):
             return Denied(self.one.path("pin"), f"it does not have the form {self.one.crypto_user}:PASSWORD")
-        hsm = ServiceKeys(self.services, self.access.replicas, self.access.login or Login(user, Secret(password)))
+        hsm = ServiceKeys(self.connection, self.access.replicas, self.access.login or Login(user, Secret(password)))
         try:
             _ = hsm.readings
         except HsmctlError as error:
@@ -150,7 +150,7 @@ class IntegrationInspection:
     def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
         path = self.one.path(f"{key.kind}.crt")
         installed = read_certificates(self._files.get(path, HostFile()).content, path)[0]
-        yield key_checks.certificate_finding(self.one, key, installed, public_key, self.services.clock.now())
+        yield key_checks.certificate_finding(self.one, key, installed, public_key, self.connection.clock.now())
 
     def _tests(self, *, safe: bool) -> Iterator[Finding]:
         """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""
@@ -159,7 +159,7 @@ class IntegrationInspection:
             yield unknown(what, "not tested while the PIN, a file or its rights are in doubt")
         elif tests:
             try:
-                with redacted_values(self.services, self.host, self.one):
+                with redacted_values(self.connection, self.host, self.one):
                     for test in tests:
                         self.host.run(test)
                 yield ok(what, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
@@ -189,19 +189,19 @@ class IntegrationInspection:
             yield bad("master key", says, oracle.next_statements(one.crypto_user)[0])
         yield from hsm.presence(keys)
         if keys and one.cluster_id:
-            yield oracle.backup_finding(max(seen.values()), self.services.aws.plane.backups(one.cluster_id))
+            yield oracle.backup_finding(max(seen.values()), self.connection.aws.plane.backups(one.cluster_id))
         elif keys:
             yield warn("backup", f"hsmctl cannot see backups of {one.token}", "check them with the tools of its vendor")
 
     def _first_seen(self, keys: Sequence[Identity]) -> Mapping[str, datetime]:
         """When each master key of the database was first listed, by label; new ones are noted in the journal."""
-        journal, fields = self.services.journal, journal_fields(self.one)
+        journal, fields = self.connection.journal, journal_fields(self.one)
         same = {"kind": MASTER_KEY_SEEN, **{name: fields[name] for name in ("integration", "cluster_id", "user")}}
         noted = (record for record in journal.records() if all(record.get(name) == same[name] for name in same))
         seen = {str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in noted}
         for label in {text(key.label) for key in keys} - seen.keys():
             journal.append(MASTER_KEY_SEEN, {**fields, "label": label})
-            seen[label] = self.services.clock.now()
+            seen[label] = self.connection.clock.now()
         return seen
 
 

@@ -1,27 +1,29 @@
-"""Plans that make, change and remove an integration."""
+"""Makes, changes and removes an integration: the plans, and how their steps are run."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.polling import Wait
 from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.integration.host_fit import with_library, with_product
-from hsmctl.integration.io.shell_host import ServiceHosts
-from hsmctl.integration.key_plans import KeyPlanner
+from hsmctl.integration.host_steps import HOST_STEPS, ServiceHostStep
+from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
+from hsmctl.integration.key_steps import KEY_STEPS, KeyPlanner, ServiceCertificateInputs, ServiceKeyStep
 from hsmctl.integration.records import IntegrationRecords, records_on
 from hsmctl.integration.rules import oracle
-from hsmctl.integration.rules.file_differences import differences
-from hsmctl.integration.rules.file_parts import file_changes
-from hsmctl.integration.rules.files import parts_of
+from hsmctl.integration.rules.file_parts import differences, file_changes
+from hsmctl.integration.rules.files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts, parts_of
 from hsmctl.integration.rules.finding import required, unread
-from hsmctl.integration.rules.foreign_files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts
 from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
 from hsmctl.integration.rules.host_checks import access_finding, limit_findings
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration, Product
@@ -29,18 +31,16 @@ from hsmctl.integration.rules.libraries import choose_library
 from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
-from hsmctl.integration.rules.steps import IntegrationChange, host_steps
+from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, host_steps
 from hsmctl.integration.rules.web_servers import CHROOT
 from hsmctl.integration.server_configuration import other_sites
-from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, open_keys
+from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys, planned_keys
 from hsmctl.integration.surroundings import Surroundings
 from hsmctl.integration.token_environment import configured_values, token_values
 
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
-
 _LIBP11_PIN = 32
 """The engine cuts a longer PIN, so every login would count as a wrong one."""
+_WITH_LOGIN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
 _REQUIREMENTS = {
     "cluster": "the cluster can be read",
     "client": "the CloudHSM client is configured",
@@ -63,7 +63,7 @@ class PlannedIntegration:
 
 
 class IntegrationPlans(Service):
-    """Makes plans; nothing is changed."""
+    """Plans changes of integrations, and runs their steps."""
 
     def apply(self, options: IntegrationOptions) -> PlannedIntegration:
         """Plan to make an integration, or to bring one to its record and these options.
@@ -81,7 +81,7 @@ class IntegrationPlans(Service):
             before = next((each for each in present if each.name == options.name), None)
             integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
             _check_alone(integration, present)
-            keys = KeyPlanner(open_keys(self.connection, integration, options.password_file), options)
+            keys = KeyPlanner(self.connection, open_keys(self.connection, integration, options.password_file), options)
             integration = keys.with_keys(_logged_in(integration, keys.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             return self._requests(change, keys) if options.certificates.csr_folder else self._set_up(change, keys, host)
@@ -93,7 +93,7 @@ class IntegrationPlans(Service):
             host.check_root()
             service = host.service(one)
             change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
-            present = host.files.read(change.paths)
+            present = host.files.read(change.paths, dangling=True)
         files = file_changes(name, own_parts(one, present), (), present)
         kept = (f"{path} stays: hsmctl did not write it" for path in foreign_files(one, parts_of(one), one, present))
         warnings = (*_removal_warnings(one), *kept)
@@ -109,7 +109,7 @@ class IntegrationPlans(Service):
             names = (*one.token_variables, *configured_values(self.connection, one))
             one = replace(one, token_variables=tuple(dict.fromkeys(names)))
         one = replace(one, variables={}) if one.token else one
-        hsm_type = self.connection.account.cluster(one.cluster_id).hsm_type if one.on_cloudhsm else ""
+        hsm_type = self.account.cluster(one.cluster_id).hsm_type if one.on_cloudhsm else ""
         kept = before.library if before and before.on_cloudhsm == one.on_cloudhsm else None
         return with_library(one, choose_library(one, options.library or kept, software, hsm_type), software)
 
@@ -142,7 +142,7 @@ class IntegrationPlans(Service):
         check_text(one, values)
         one, beside, told = _beside_others(one, change.before, host)
         change = replace(change, integration=one, running=bool(service.processes))
-        present = host.files.read(change.paths)
+        present = host.files.read(change.paths, dangling=True)
         files = file_changes(one.name, own_parts(change.before, present), parts_of(one, keys.hsm.pin, values), present)
         foreign = foreign_files(one, parts_of(one), change.before, present)
         around = Surroundings(self.connection, host, one)
@@ -168,12 +168,12 @@ class IntegrationPlans(Service):
         preconditions: Iterable[Precondition],
         warnings: Iterable[str],
     ) -> Plan:
-        context = self.connection.context
+        context = self.context
         return Plan(
             title=title,
             region=context.region or "",
             account=context.account_id or "",
-            made_at=self.connection.clock.now(),
+            made_at=self.clock.now(),
             cluster_id=None,
             subject=f"integration-{change.integration.host}-{change.integration.name}",
             noun="integration",
@@ -181,6 +181,44 @@ class IntegrationPlans(Service):
             preconditions=tuple(preconditions),
             warnings=tuple(warnings),
         )
+
+    def playbook(self) -> Playbook:
+        """How the steps are run. One that was interrupted is run again."""
+        on_hsm, on_host = (Runner(run, lambda _, __: None, uses=_uses) for run in (self._on_hsm, self._on_host))
+        return Playbook({**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)})
+
+    def _on_hsm(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield from ()
+        change = IntegrationChange.of(step, found)
+        hsm = planned_keys(self.connection, change)
+        try:
+            return KEY_STEPS[step.action](ServiceKeyStep(self.connection, hsm, change.integration, step))
+        except (Conflict, UsageError) as error:
+            # The fix is another option, and so another plan, which uses the keys that this one has created.
+            raise OperationFailed(error.what, error.why, error.hint) from error
+
+    def _on_host(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        yield from ()
+        change = IntegrationChange.of(step, found)
+        with self.use(ServiceHosts).open(change.integration.host) as host:
+            ServiceHostStep(self.connection, host, change, step).run()
+        return {}
+
+
+def _uses(step: Step, found: StepResults) -> Uses:
+    """Certificates are in the plan. A cluster is found by its id, whatever the name of its token."""
+    change = IntegrationChange.of(step, found)
+    one, logs_in = change.integration, step.action in _WITH_LOGIN and not change.removes
+    token = one.token if logs_in and not one.cluster_id else ""
+    path = ca_token = ""
+    if step.action in (IntegrationAction.REQUEST_CERTIFICATE, IntegrationAction.ISSUE_CERTIFICATE):
+        inputs = ServiceCertificateInputs.of(step.inputs)
+        path, ca_token = inputs.path or "", inputs.ca_token or ""
+    return Uses(
+        files=(change.password_file if logs_in else "", path),
+        clients=(one.host,) if step.action in HOST_STEPS else (),
+        tokens=(token, ca_token),
+    )
 
 
 def _wanted(options: IntegrationOptions, before: Integration | None) -> Integration:
@@ -212,7 +250,7 @@ def _logged_in(one: Integration, hsm: ServiceKeys) -> Integration:
     if one.library is HsmLibrary.PKCS11_ENGINE and len(hsm.pin.encode()) > _LIBP11_PIN:
         why = f"{one.library} reads {_LIBP11_PIN} bytes, including the user's name"
         raise Conflict("the PIN is too long", why, "install pkcs11-provider, or use a shorter password")
-    facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
+    facts = hsm.describe_token()
     if not one.token:
         return one
     slot = facts.slot_id if one.library is HsmLibrary.SUNPKCS11 else one.token_slot

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
-from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Service
+from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, parse_record
-
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +27,7 @@ class IntegrationRecords(Service):
 
     def list(self, hosts: Sequence[str] = (), *, seconds: float = 30.0) -> IntegrationListing:
         """The integrations on these hosts, or on all."""
-        names, clock = tuple(dict.fromkeys(hosts)) or self._names(), self.connection.clock
+        names, clock = tuple(dict.fromkeys(hosts)) or self._names(), self.clock
         outcomes = dict(each(names, self._read, clock=clock, deadline=clock.monotonic() + seconds))
         ordered = [(name, outcomes[name]) for name in names]
         return IntegrationListing(
@@ -55,17 +51,13 @@ class IntegrationRecords(Service):
 
     def _names(self) -> tuple[str, ...]:
         """The hosts; those of a lab are all the same machine."""
-        from hsmctl.integration.io.shell_host import ServiceHosts
-
         names = self.use(ServiceHosts).names()
         if not names:
             hint = 'add [[context.NAME.clients]] with host = "…", or with name = "local" for this machine'
             raise Conflict("no client host", "integrations are on client hosts", hint)
-        return names[:1] if self.connection.context.kind is ContextKind.LAB else names
+        return names[:1] if self.connection.in_lab else names
 
     def _read(self, name: str) -> tuple[Integration, ...]:
-        from hsmctl.integration.io.shell_host import ServiceHosts
-
         with self.use(ServiceHosts).open(name) as host:
             return records_on(host, name)
 

@@ -5,21 +5,17 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING
 
+from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.apache_sites import ApacheConfiguration
-from hsmctl.integration.rules.bound_ports import haproxy_listeners, tomcat_listeners
 from hsmctl.integration.rules.file_parts import OwnFile, with_blank_block
 from hsmctl.integration.rules.files import parts_of
 from hsmctl.integration.rules.host import layout_of, main_file
 from hsmctl.integration.rules.integration import Integration, Product
-from hsmctl.integration.rules.listeners import MAX_DEPTH, Listener, unreadable
+from hsmctl.integration.rules.listeners import MAX_DEPTH, Listener, haproxy_listeners, tomcat_listeners, unreadable
 from hsmctl.integration.rules.nginx_sites import nginx_listeners
 from hsmctl.integration.rules.other_sites import OtherSites
 from hsmctl.integration.rules.web_servers import site_path
-
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
 
 _ASSIGNMENT = re.compile(r"""^[ \t]*(?:export[ \t]+)?(\w+)=["']?([^"'$`\n]*)["']?[ \t]*$""", re.MULTILINE)
 

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
+from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
 from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
-from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
@@ -22,15 +22,18 @@ from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, p
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.token_environment import configured_values
 from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
-from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, text
+from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attributes_for
+from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Reading, Replica
-from hsmctl.token.token_opener import TokenOpener
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -39,19 +42,19 @@ SECONDS = 60.0
 """Time limit of one request to the HSMs, with the login."""
 
 
-def find_replicas(services: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
+def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """The HSMs of a cluster of the lab, or one token of the context.
 
     Raises:
         Conflict: nothing matches.
         UsageError: several tokens do.
     """
-    if services.context.kind is ContextKind.LAB and not token:
-        if hsms := services.replicas(services.account.only(cluster or None)):
+    if connection.in_lab and not token:
+        if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
         raise Conflict("no HSM available", "the cluster has no HSM", "hsmctl hsm add")
-    known = services.token_replicas()
-    cluster_id = services.account.only(cluster).cluster_id if cluster else ""
+    known = connection.token_replicas()
+    cluster_id = connection.account.only(cluster).cluster_id if cluster else ""
     found = [each for each in known if cluster_id in ("", each.cluster_id)]
     # The contexts of two operators can have different names for the token of one cluster.
     found = [each for each in found if token in ("", each.name)] or (found if cluster else [])
@@ -63,38 +66,38 @@ def find_replicas(services: Connection, cluster: str, token: str) -> tuple[Repli
     return (found[0],)
 
 
-def open_keys(services: Connection, integration: Integration, password_file: str) -> ServiceKeys:
+def open_keys(connection: Connection, integration: Integration, password_file: str) -> ServiceKeys:
     """The keys of an integration. The password of another crypto user than the context's is in the file, or typed."""
-    replicas = find_replicas(services, integration.cluster_id, integration.token)
-    return ServiceKeys(services, replicas, login_of(services, replicas[0], integration.crypto_user, password_file))
+    replicas = find_replicas(connection, integration.cluster_id, integration.token)
+    return ServiceKeys(connection, replicas, login_of(connection, replicas[0], integration.crypto_user, password_file))
 
 
-def planned_keys(services: Connection, change: IntegrationChange) -> ServiceKeys:
+def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
     """The keys of a step, after a login: a resumed operation reads the context and the password anew.
 
     Raises:
         Denied: the token's name now stands for another token, or the password is refused.
     """
     one = change.integration
-    hsm = open_keys(services, one, change.password_file)
-    facts = hsm.door.look(hsm.replicas, SECONDS, lambda _, token: token.objects.describe())
+    hsm = open_keys(connection, one, change.password_file)
+    facts = hsm.describe_token()
     # Only plans of earlier versions have values; for later ones the operation knows what the token's name meant.
-    other = one.variables and one.variables != configured_values(services, one)
+    other = one.variables and one.variables != configured_values(connection, one)
     if not one.cluster_id and (facts.label != one.token_label or other):
         what = f"{one.token} is not the token for which the operation was planned"
         raise Denied(what, "its label or environment differs", "resume it with the context that started it")
     return hsm
 
 
-def login_of(services: Connection, replica: Replica, user: str, password_file: str) -> Login:
+def login_of(connection: Connection, replica: Replica, user: str, password_file: str) -> Login:
     """The login of a crypto user; raises UsageError if it would certainly be refused."""
-    own, prompt = services.login_entry(replica).user, Prompt(PromptKind.PASSWORD, user)
+    own, prompt = connection.login_entry(replica).user, Prompt(PromptKind.PASSWORD, user)
     if user == own:
-        return services.login(replica)
+        return connection.login(replica)
     if not own:
         raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "leave the user out")
     source = Source(SourceKind.FILE, (password_file,))
-    password = services.secret(source, prompt) if password_file else services.asked(prompt)
+    password = connection.secret(source, prompt) if password_file else connection.asked(prompt)
     if password.reveal().startswith(f"{user}:"):
         raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds itself", "write only the password")
     return Login(user, password)
@@ -110,7 +113,7 @@ def name_of(key: ServiceKey) -> KeyName:
 class ServiceKeys:
     """The keys of one crypto user in one cluster or token."""
 
-    services: Connection
+    connection: Connection
     replicas: tuple[Replica, ...]
     login: Login
 
@@ -118,11 +121,6 @@ class ServiceKeys:
     def pin(self) -> str:
         """The PIN of PKCS#11."""
         return f"{self.login.user}{':' if self.login.user else ''}{self.login.password.reveal()}"
-
-    @property
-    def door(self) -> TokenOpener:
-        """Opens the token as this user."""
-        return self._as_user.token_opener
 
     @property
     def certificates(self) -> KeyCertificates:
@@ -142,6 +140,10 @@ class ServiceKeys:
         """The keys that any replica lists."""
         return listed_keys(self.readings)
 
+    def describe_token(self) -> TokenFacts:
+        """What the token says about itself, after a login."""
+        return self._as_user.token_opener.look(self.replicas, SECONDS, lambda _, token: token.objects.describe())
+
     def public_key(self, key: ServiceKey) -> str:
         """The public key as the HSM gives it, PEM."""
         return self.certificates.public(self.replicas, name_of(key), seconds=SECONDS)[1].decode()
@@ -155,11 +157,24 @@ class ServiceKeys:
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
         self._as_user.use(Keys).generate(self.replicas, spec, seconds=SECONDS)
 
+    def store_certificates(self, key: ServiceKey) -> None:
+        """SunPKCS11 shows a key only if exactly one certificate has its id, and looks for its issuers on the token."""
+        own, *issuers = KeyFormats().certificates(key.certificate.encode())
+        with self._as_user.token_opener.opened(self.replicas, SECONDS) as (_, token):
+            for issuer in issuers:
+                digest = sha256(bytes(issuer.template["value"])).digest()[:8]
+                _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
+            _replace_certificate(token, own, key.identity.label, key.identity.key_id)
+
     def presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Whether the keys are on every HSM. Of a cluster that is reached as one token, only cloudhsm-cli knows."""
         yield from (presence_finding(identity, self.readings) for identity in identities)
         first = self.replicas[0]
-        if identities and first.cluster_id and any(entry.name == first.name for entry in self.services.context.tokens):
+        if (
+            identities
+            and first.cluster_id
+            and any(entry.name == first.name for entry in self.connection.context.tokens)
+        ):
             try:
                 yield from self._coverage(identities)
             except HsmctlError as error:
@@ -171,21 +186,21 @@ class ServiceKeys:
             return {key.kind: session.reference_pem(_only(key, _reported(session, key.identity))) for key in keys}
 
     def _coverage(self, identities: Sequence[Identity]) -> list[Finding]:
-        active = len(self.services.account.cluster(self.replicas[0].cluster_id).active_hsms)
+        active = len(self.connection.account.cluster(self.replicas[0].cluster_id).active_hsms)
         with self._session() as (session, connected):
             return [coverage_finding(each, _reported(session, each), connected, active) for each in identities]
 
     @contextmanager
     def _session(self) -> Iterator[tuple[CliSession, int]]:
         """A session of cloudhsm-cli, and the number of HSMs that it is connected to."""
-        with self.services.console.open(self.replicas[0].cluster_id) as console:
+        with self.connection.console.open(self.replicas[0].cluster_id) as console:
             connected = len(console.hsms())
             with console.login(self.login, Role.CRYPTO_USER) as session:
                 yield session, connected
 
     @property
     def _as_user(self) -> Connection:
-        return self.services.as_user(self.login)
+        return self.connection.as_user(self.login)
 
 
 def _reported(session: CliSession, identity: Identity) -> Sequence[ReportedKey]:
@@ -198,3 +213,12 @@ def _only(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
         why = f"cloudhsm-cli lists {len(reported)} private keys with its label and id"
         raise Conflict(f"cannot refer to the key {key.label}", why, "hsmctl key list")
     return reported[0].reference
+
+
+def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> None:
+    names: dict[str, bytes | int] = {"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE], "label": label, "id": key_id}
+    stored = token.objects.find(names)
+    if [token.objects.values(each).get("value") for each in stored] != [certificate.template["value"]]:
+        for each in stored:
+            token.objects.destroy(each)
+        token.objects.create({**certificate.template, **names, "token": True, "private": False})

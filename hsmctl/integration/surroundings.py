@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.base.errors import HsmctlError
@@ -12,6 +11,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Connection
+from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.finding import bad, ok, unread
 from hsmctl.integration.rules.host import HostFile, version_of
@@ -20,15 +20,12 @@ from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.key_checks import cluster_finding
 from hsmctl.integration.rules.libraries import NEEDS
 
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
-
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
     """The cluster, the CloudHSM client and the product around one integration."""
 
-    services: Connection
+    connection: Connection
     host: ServiceHost
     integration: Integration
 
@@ -44,7 +41,7 @@ class Surroundings:
     def needed_files(self) -> list[str]:
         """The files that every worker reads when it loads the library."""
         one, files = self.integration, [self.integration.module]
-        for component in self.services.clients.look(one.host).components if one.on_cloudhsm else ():
+        for component in self.connection.clients.look(one.host).components if one.on_cloudhsm else ():
             entry = component.configuration and component.configuration.of(one.cluster_id)
             if entry and component.name == NEEDS[one.library].component:
                 files += filter(None, (component.path, entry.ca_file, entry.client_certificate, entry.client_key))
@@ -54,12 +51,12 @@ class Surroundings:
         one = self.integration
         if not one.cluster_id:
             return
-        cluster, component = self.services.account.cluster(one.cluster_id), NEEDS[one.library].component
+        cluster, component = self.connection.account.cluster(one.cluster_id), NEEDS[one.library].component
         yield cluster_finding(cluster)
         if not one.on_cloudhsm:
             return
         yield from selinux_findings(one, self.host.software())
-        ((_, outcome),) = self.services.use(ClientSetups).check(cluster, [one.host], seconds=30.0)
+        ((_, outcome),) = self.connection.use(ClientSetups).check(cluster, [one.host], seconds=30.0)
         if isinstance(outcome, Failed):
             raise outcome.error
         found = {each.what: each for each in outcome.value if each.component == component}

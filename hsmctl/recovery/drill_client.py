@@ -7,22 +7,21 @@ added to that file while it is read, with the documented `configure-cli add-clus
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.connection import Service
+from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.host.rules.user import Role
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.recovery.io.account import AwsRecoveryAccount
+from hsmctl.recovery.io.drill_hosts import HostDrillFiles
+from hsmctl.recovery.manifests import crypto_user
 from hsmctl.recovery.rules.drill import RestoredContents
 from hsmctl.recovery.rules.drill_steps import DrillClient
 from hsmctl.recovery.rules.manifest import key_entries, user_entries
-
-if TYPE_CHECKING:
-    from hsmctl.host.io.cli_console import CliConsole
 
 
 class DrillReader(Service):
@@ -34,10 +33,8 @@ class DrillReader(Service):
         Raises:
             Conflict: the host could not read a temporary cluster.
         """
-        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
-
         state = self.connection.clients.look(host or self.connection.console.speaker(source))
-        _place_of(state, source)
+        _index_of(state, source)
         own_file = self.use(HostDrillFiles).takes_own_file(state.host)
         if not own_file:
             _check_can_add(state)
@@ -56,8 +53,6 @@ class DrillReader(Service):
 
     def unconfigure(self, host: str, cluster_id: str, *, own_file: bool) -> None:
         """Remove the configuration of a temporary cluster, if the host has one."""
-        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
-
         if own_file:
             self.use(HostDrillFiles).remove(host, cluster_id)
         elif any(each.cluster_id == cluster_id for each in _configured(self.connection.clients.look(host))):
@@ -65,20 +60,16 @@ class DrillReader(Service):
 
     def _configure(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> str:
         """Configure the cluster; returns the path of its own file, if it has one."""
-        from hsmctl.recovery.io.drill_hosts import HostDrillFiles
-
         self.unconfigure(host, cluster.cluster_id, own_file=own_file)
         state = self.connection.clients.look(host)
-        place = _place_of(state, source)
+        index = _index_of(state, source)
         if own_file:
-            return self.use(HostDrillFiles).write(host, cluster, place)
+            return self.use(HostDrillFiles).write(host, cluster, index)
         _check_can_add(state)
-        self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[place]))
+        self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[index]))
         return ""
 
     def _contents(self, console: CliConsole) -> RestoredContents:
-        from hsmctl.recovery.manifests import crypto_user
-
         users = user_entries(console.users())
         try:
             with console.login(crypto_user(self.connection), Role.CRYPTO_USER) as session:
@@ -102,9 +93,8 @@ class DrillReader(Service):
     def _prefixes(self, source: str, host: str) -> tuple[str, ...]:
         client = named_client(source, host)
         if not client.families:
-            return tuple(
-                f"{address}/32" for address in self.use(AwsRecoveryAccount).addresses(self.account.region, source)
-            )
+            addresses = self.use(AwsRecoveryAccount).addresses(self.account.region, source)
+            return tuple(f"{address}/32" for address in addresses)
         return (str(client.cidr or f"{client.address}/32"),) if client.families == (4,) else ()
 
 
@@ -113,7 +103,7 @@ def _configured(state: ClientState) -> tuple[ConfiguredCluster, ...]:
     return next((each.clusters for each in found if each), ())
 
 
-def _place_of(state: ClientState, source: str) -> int:
+def _index_of(state: ClientState, source: str) -> int:
     """Which configured cluster has the certificates for the temporary one: the source cluster, or the only one."""
     ids = [each.cluster_id for each in _configured(state)]
     if source not in ids and len(ids) != 1:

@@ -25,12 +25,13 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service
 from hsmctl.recovery.rules.drill import ready_backups
+from hsmctl.recovery.rules.drill_steps import DrillInputs
 from hsmctl.status.rules.drill_leftovers import TAG, own_backups
 
 _LIMIT = timedelta(hours=1)
 _KEEP = "to keep it: hsmctl operation abandon ID --reason TEXT"
 
-Attempt = Callable[[Step, str], str]
+Attempt = Callable[[DrillInputs, str], str]
 """Deletes what it can of a cluster, and returns what is still there; empty when it is done."""
 
 
@@ -47,7 +48,7 @@ class DrillRemoval(Service):
         return {action: Runner(partial(self._repeat, attempt)) for action, attempt in attempts.items()}
 
     def _repeat(self, attempt: Attempt, step: Step, found: StepResults) -> Wait[StepResults]:
-        look = partial(_tried, attempt, step, found["cluster_id"])
+        look = partial(_tried, attempt, DrillInputs.of(step.inputs), found["cluster_id"])
         try:
             yield from until(
                 look, lambda left: not left, str, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT
@@ -56,8 +57,8 @@ class DrillRemoval(Service):
             raise Unreachable(f"cannot {step.says}", error.what, "resume the operation: HSMs cost money") from error
         return {}
 
-    def _hsms(self, step: Step, cluster_id: str) -> str:
-        cluster = self._checked(step, cluster_id)
+    def _hsms(self, inputs: DrillInputs, cluster_id: str) -> str:
+        cluster = self._checked(inputs, cluster_id)
         return self._delete_hsms(cluster) if cluster else ""
 
     def _delete_hsms(self, cluster: Cluster) -> str:
@@ -65,8 +66,8 @@ class DrillRemoval(Service):
             self.plane.delete_hsm(cluster.cluster_id, hsm.hsm_id)
         return ", ".join(f"deleting {hsm.hsm_id}" for hsm in cluster.hsms if hsm.state is not HsmState.DELETED)
 
-    def _cluster(self, step: Step, cluster_id: str) -> str:
-        cluster = self._checked(step, cluster_id)
+    def _cluster(self, inputs: DrillInputs, cluster_id: str) -> str:
+        cluster = self._checked(inputs, cluster_id)
         if cluster is None:
             return ""
         # A CreateHsm without an answer can still have added an HSM.
@@ -74,10 +75,10 @@ class DrillRemoval(Service):
             self.plane.delete_cluster(cluster_id)
         return f"deleting {cluster_id}"
 
-    def _backups(self, step: Step, cluster_id: str) -> str:
+    def _backups(self, inputs: DrillInputs, cluster_id: str) -> str:
         """AWS never deletes the last backup of a cluster itself, and these hold every key."""
-        every, source = self.plane.backups(), step.inputs["source"]
-        own = own_backups(every, cluster_id, step.inputs["backup"])
+        every, source = self.plane.backups(), inputs.source
+        own = own_backups(every, cluster_id, inputs.backup)
         if own and not ready_backups(every, source):
             why = f"{source} has no READY backup any more, so it may hold the last copy of the keys"
             raise Conflict(f"{own[0].backup_id} is not deleted", why, _KEEP)
@@ -86,7 +87,7 @@ class DrillRemoval(Service):
                 self.use(AwsBackups).delete(backup.backup_id)
         return ", ".join(f"deleting {backup.backup_id}" for backup in own)
 
-    def _checked(self, step: Step, cluster_id: str) -> Cluster | None:
+    def _checked(self, inputs: DrillInputs, cluster_id: str) -> Cluster | None:
         """The cluster, None if it is deleted.
 
         Raises:
@@ -95,8 +96,8 @@ class DrillRemoval(Service):
         cluster = next((c for c in self.plane.clusters([cluster_id]) if c.state is not ClusterState.DELETED), None)
         if cluster is None or cluster.state is ClusterState.DELETE_IN_PROGRESS:
             return cluster
-        if cluster.tags.get(TAG) != step.inputs["drill"]:
-            raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {step.inputs['drill']}", _KEEP)
+        if cluster.tags.get(TAG) != inputs.drill:
+            raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {inputs.drill}", _KEEP)
         if len(cluster.subnets) != 1:
             raise Conflict(f"{cluster_id} is not deleted", "it has several subnets, so no drill created it", _KEEP)
         for precondition in self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}):
@@ -104,8 +105,8 @@ class DrillRemoval(Service):
         return cluster
 
 
-def _tried(attempt: Attempt, step: Step, cluster_id: str) -> str:
+def _tried(attempt: Attempt, inputs: DrillInputs, cluster_id: str) -> str:
     try:
-        return attempt(step, cluster_id)
+        return attempt(inputs, cluster_id)
     except (Unreachable, CloudHsmRefusal) as error:
         return str(error)

@@ -29,7 +29,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.connection import Connection, Service
+from hsmctl.connection import Service
 from hsmctl.recovery.drill_client import DrillReader
 from hsmctl.recovery.drill_removal import DrillRemoval
 from hsmctl.recovery.io.account import AwsRecoveryAccount
@@ -45,10 +45,23 @@ from hsmctl.recovery.rules.drill import (
     origin,
     ready_backups,
 )
-from hsmctl.recovery.rules.drill_steps import REMOVAL, DrillAction, DrillClient, drill_steps, with_inputs
+from hsmctl.recovery.rules.drill_steps import (
+    REMOVAL,
+    AdmissionInputs,
+    ComparisonInputs,
+    DrillAction,
+    DrillClient,
+    DrillHostInputs,
+    DrillInputs,
+    drill_steps,
+)
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, leftovers
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+
+_COUNT_LIMIT = timedelta(minutes=10)
+"""How long to wait for the first key count of a new HSM in CloudWatch."""
+_UNRESTORABLE = "the backup is damaged, or AWS could create no HSM in this zone: a drill of another backup tells which"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +75,7 @@ class DrillOptions:
 
 
 class Drills(Service):
-    """Plans drills in one region."""
+    """Plans drills in one region, and runs their steps."""
 
     def newest(self, cluster_id: str) -> Backup:
         """The newest READY backup of a cluster, or the newest copy of one in this region.
@@ -70,7 +83,7 @@ class Drills(Service):
         Raises:
             Conflict: there is none.
         """
-        plane = self.use(Clusters).plane
+        plane = self.plane
         for backup in ready_backups(plane.backups(), cluster_id):
             return backup
         raise Conflict(f"no backup of {cluster_id}", f"none is READY in {plane.region}", "hsmctl backup list")
@@ -81,7 +94,7 @@ class Drills(Service):
         Raises:
             Conflict: there is no fitting manifest, subnet or client host, or the backup is not READY.
         """
-        source, drill, clusters = origin(backup), secrets.token_hex(8), self.use(Clusters).plane.clusters()
+        source, drill, clusters = origin(backup), secrets.token_hex(8), self.plane.clusters()
         signed = self._manifest(backup, options)
         cluster = next((each for each in clusters if each.cluster_id == source), None)
         subnet = self._subnet(options.subnet, cluster)
@@ -89,14 +102,14 @@ class Drills(Service):
         group = cluster.security_group if cluster and cluster.vpc_id == subnet.vpc_id else ""
         client = self.use(DrillReader).choose(source, options.client, group)
         steps = (*restore.steps, *drill_steps(client, subnet.zone, self._compared(backup, signed)))
-        inputs = {"drill": drill, "source": source, "backup": backup.backup_id, "region": restore.region}
+        inputs = DrillInputs(drill=drill, source=source, backup=backup.backup_id, region=restore.region)
         checks = (each for each in restore.preconditions if not each.waived)
         return replace(
             restore,
             title=f"drill {backup.backup_id} of {source} in a temporary cluster",
             noun=NOUN,
             subject=f"drill-{source}",
-            steps=with_inputs(steps, inputs),
+            steps=inputs.added_to(steps),
             preconditions=(_is_signed(signed), *checks, self._hsm_quota(clusters, client.hsms)),
             warnings=tuple(_warnings(client, signed.manifest.taken_at, self._taken(backup))),
             cost=self._cost(client.hsms, steps),
@@ -113,14 +126,14 @@ class Drills(Service):
             raise Conflict(left.cluster_id, "its drill is still open", left.resume)
         known = left.operation.plan.steps if left.operation else ()
         steps = (*REMOVAL, *(step for step in known if step.action == DrillAction.UNCONFIGURE_CLIENT))
-        inputs = {"drill": left.drill, "source": left.source, "backup": left.backup, "region": self.plane.region}
-        steps = with_inputs(steps, {**inputs, TEMPORARY: left.cluster_id})
+        inputs = DrillInputs(drill=left.drill, source=left.source, backup=left.backup, region=self.plane.region)
+        steps = replace(inputs, temporary_cluster=left.cluster_id).added_to(steps)
         warnings = () if known else ("the journal does not have its drill: another machine may still be running it",)
         title = f"delete {left.cluster_id}, the temporary cluster of a drill"
         return self.connection.plan(NOUN, title, None, steps, subject=left.cluster_id, warnings=warnings)
 
     def _leftover(self, cluster_id: str | None) -> DrillLeftover:
-        plane = self.use(Clusters).plane
+        plane = self.plane
         every = leftovers(plane.clusters(), plane.backups(), self.connection.operations.all())
         chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
         if not every:
@@ -151,7 +164,7 @@ class Drills(Service):
         name = next(filter(None, (wanted, *own, *self.context.subnets.values())), "")
         for subnet in self.use(AwsClusterPlacement).subnets([name]) if name else ():
             return subnet
-        why = f"{name or 'the cluster of the backup'} is not in {self.use(Clusters).plane.region}"
+        why = f"{name or 'the cluster of the backup'} is not in {self.plane.region}"
         raise Conflict("no subnet for the temporary cluster", why, "--subnet ID")
 
     def _restore(self, backup: Backup, subnet: ClusterSubnet, drill: str) -> Plan:
@@ -166,13 +179,15 @@ class Drills(Service):
         )
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
 
-    def _compared(self, backup: Backup, signed: VerifiedManifest) -> dict[str, str]:
-        taken, ready = self._taken(backup), ready_backups(self.use(Clusters).plane.backups(), origin(backup))
+    def _compared(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
+        taken, ready = self._taken(backup), ready_backups(self.plane.backups(), origin(backup))
         older = next((each.backup_id for each in ready if self._taken(each) < taken), "")
-        return {"manifest": str(signed.file), "sha256": signed.digest, "backup_at": taken.isoformat(), "older": older}
+        return ComparisonInputs(
+            manifest=str(signed.file), sha256=signed.digest, backup_at=taken.isoformat(), older=older
+        )
 
     def _hsm_quota(self, clusters: Sequence[Cluster], more: int) -> Precondition:
-        quota = self.use(AwsRecoveryAccount).quotas(self.use(Clusters).plane.region).hsms
+        quota = self.use(AwsRecoveryAccount).quotas(self.plane.region).hsms
         used = sum(len(existing_hsms(cluster)) for cluster in clusters)
         whose = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
         return Precondition(
@@ -189,36 +204,6 @@ class Drills(Service):
         if price is None:
             return f"{time}, at AWS's price per hour (set price_per_hour in the context to see it)"
         return f"{time}, at {hsms * price:.2f} USD per hour"
-
-
-def _is_signed(signed: VerifiedManifest) -> Precondition:
-    manifest = signed.manifest
-    holds = f"{counted(len(manifest.keys), 'key')} and {counted(len(manifest.users), 'user')}"
-    why = f"{holds} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
-    return Precondition(what="the manifest is as it was signed", holds=True, why=why)
-
-
-def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
-    yield "if the drill is interrupted, the temporary cluster costs money until you resume the operation"
-    if manifest_at > backup_at:
-        yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users count as missing"
-    if not client.own_file:
-        yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
-
-
-def lasting_cluster(connection: Connection, cluster_id: str | None) -> Cluster:
-    """The cluster with this id, or the only one that is not the temporary cluster of a drill."""
-    lasting = [] if cluster_id else [each for each in connection.account.clusters() if TAG not in each.tags]
-    return lasting[0] if len(lasting) == 1 else connection.account.only(cluster_id)
-
-
-_COUNT_LIMIT = timedelta(minutes=10)
-"""How long to wait for the first key count of a new HSM in CloudWatch."""
-_UNRESTORABLE = "the backup is damaged, or AWS could create no HSM in this zone: a drill of another backup tells which"
-
-
-class DrillRunners(Service):
-    """Runs the steps of `drill_steps`."""
 
     def playbook(self) -> Playbook:
         """How drills are run; clusters and HSMs are created as in every other plan."""
@@ -243,23 +228,28 @@ class DrillRunners(Service):
         Raises:
             OperationFailed: the journal has lost it.
         """
-        found = drill_results(self.journal.records()).get(step.inputs["drill"])
+        found = self._result_of(step)
         if found is None:
             raise OperationFailed("no result of the drill", "its record in the journal is damaged", "hsmctl doctor")
         return found
 
+    def _result_of(self, step: Step) -> DrillResult | None:
+        return drill_results(self.journal.records()).get(DrillInputs.of(step.inputs).drill)
+
     def _tagged(self, step: Step, _: StepResults) -> StepResults | None:
         """Find the cluster by its tag: one that somebody else restored meanwhile must not be taken and deleted."""
-        ours = (each for each in self.plane.clusters() if each.tags.get(TAG) == step.inputs["drill"])
+        drill = DrillInputs.of(step.inputs).drill
+        ours = (each for each in self.plane.clusters() if each.tags.get(TAG) == drill)
         return next(({TEMPORARY: each.cluster_id} for each in ours), None)
 
     def _admit(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
-        self.use(AwsRecoveryAccount).admit(self.account.cluster(found["cluster_id"]), step.inputs["peers"].split())
+        cluster = self.account.cluster(found["cluster_id"])
+        self.use(AwsRecoveryAccount).admit(cluster, AdmissionInputs.of(step.inputs).peers)
         return {}
 
     def _compare(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        result = _begun(step.inputs, found["cluster_id"], self.clock.now())
+        result = _begun(step, found["cluster_id"], self.clock.now())
         try:
             result = _stopped(result, found) if "problem" in found else (yield from self._read(step, result))
         except HsmctlError as error:
@@ -268,14 +258,14 @@ class DrillRunners(Service):
         return {"result": str(result)}
 
     def _recorded(self, step: Step, _: StepResults) -> StepResults | None:
-        result = drill_results(self.journal.records()).get(step.inputs["drill"])
+        result = self._result_of(step)
         return {"result": str(result)} if result else None
 
     def _read(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
-        host, cluster = step.inputs["host"], self.account.cluster(base.temporary_cluster)
+        client, cluster = DrillHostInputs.of(step.inputs), self.account.cluster(base.temporary_cluster)
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
-        yield f"running cloudhsm-cli on {host}"
-        restored = self.use(DrillReader).read(host, cluster, base.cluster_id, own_file=bool(step.inputs["own_file"]))
+        yield f"running cloudhsm-cli on {client.host}"
+        restored = self.use(DrillReader).read(client.host, cluster, base.cluster_id, own_file=bool(client.own_file))
         if manifest.hidden_keys and not restored.unread:
             restored = replace(restored, count=(yield from self._count(cluster)))
         return judged(base, manifest, restored)
@@ -296,10 +286,9 @@ class DrillRunners(Service):
         return int(max(counts))
 
     def _unconfigure(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        yield f"connecting to {step.inputs['host']}"
-        self.use(DrillReader).unconfigure(
-            step.inputs["host"], found["cluster_id"], own_file=bool(step.inputs["own_file"])
-        )
+        client = DrillHostInputs.of(step.inputs)
+        yield f"connecting to {client.host}"
+        self.use(DrillReader).unconfigure(client.host, found["cluster_id"], own_file=bool(client.own_file))
         return {}
 
     def _report(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -310,11 +299,26 @@ class DrillRunners(Service):
         return {}
 
 
+def _is_signed(signed: VerifiedManifest) -> Precondition:
+    manifest = signed.manifest
+    holds = f"{counted(len(manifest.keys), 'key')} and {counted(len(manifest.users), 'user')}"
+    why = f"{holds} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
+    return Precondition(what="the manifest is as it was signed", holds=True, why=why)
+
+
+def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
+    yield "if the drill is interrupted, the temporary cluster costs money until you resume the operation"
+    if manifest_at > backup_at:
+        yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users count as missing"
+    if not client.own_file:
+        yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
+
+
 def _on_temporary(runner: Runner) -> Runner:
     """The runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
 
     def known(step: Step, found: StepResults) -> StepResults:
-        return {**found, "cluster_id": found.get(TEMPORARY) or step.inputs.get(TEMPORARY, "")}
+        return {**found, "cluster_id": found.get(TEMPORARY) or DrillInputs.of(step.inputs).temporary_cluster or ""}
 
     def run(step: Step, found: StepResults) -> Wait[StepResults]:
         news = yield from runner.run(step, known(step, found))
@@ -345,18 +349,19 @@ def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:
     return replace(runner, run=run)
 
 
-def _begun(inputs: Mapping[str, str], temporary: str, now: datetime) -> DrillResult:
+def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
     """A result without a verdict, with the next step for a bad backup."""
-    older = inputs["older"]
+    inputs, compared = DrillInputs.of(step.inputs), ComparisonInputs.of(step.inputs)
+    older = compared.older
     return DrillResult(
-        drill_id=inputs["drill"],
-        cluster_id=inputs["source"],
-        backup_id=inputs["backup"],
-        backup_at=datetime.fromisoformat(inputs["backup_at"]),
-        region=inputs["region"],
+        drill_id=inputs.drill,
+        cluster_id=inputs.source,
+        backup_id=inputs.backup,
+        backup_at=datetime.fromisoformat(compared.backup_at),
+        region=inputs.region,
         temporary_cluster=temporary,
-        manifest=inputs["manifest"],
-        manifest_sha256=inputs["sha256"],
+        manifest=compared.manifest,
+        manifest_sha256=compared.sha256,
         at=now,
         fix=f"hsmctl backup drill --backup {older}" if older else "repeat the drill after the next backup",
     )

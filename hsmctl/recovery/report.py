@@ -58,12 +58,12 @@ class RecoveryReports(Service):
         return [wanted] if wanted else others
 
     def _region(self, cluster: Cluster, name: str) -> StandbyRegion:
-        plane = partial(self.aws.plane_in, tries=2)(name)
+        plane = self.aws.plane_in(name, tries=2)
         return standby.standby_region(name, cluster, plane.clusters(), plane.backups())
 
     def _drills(self, cluster_id: str) -> list[DrillResult]:
         """The cluster's drills, newest first."""
-        every = drill_results(self.connection.operations.journal.records()).values()
+        every = drill_results(self.journal.records()).values()
         return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
 
     def _home(
@@ -71,9 +71,8 @@ class RecoveryReports(Service):
     ) -> Iterator[RecoveryFinding]:
         name, now, operations = cluster.cluster_id, self.clock.now(), self.connection.operations.all()
         left = [each for each in leftovers(self.plane.clusters(), backups, operations) if each.source == name]
-        yield from proof.of_leftovers(
-            left, [each.operation_id for each in operations if self.connection.operations.holder(each)]
-        )
+        running = [each.operation_id for each in operations if self.connection.operations.holder(each)]
+        yield from proof.of_leftovers(left, running)
         yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.use(FileCustomerCa).located(cluster))())
         yield proof.of_backup(cluster, backups, now)
         yield proof.of_manifest(name, max(self.use(Manifests).kept(name), default=None), now, most)
@@ -96,9 +95,8 @@ class RecoveryReports(Service):
         )()
 
     def _uses(self, clone: Cluster, host: str) -> bool:
-        return any(
-            knows(entry, clone.active_hsms) for entry in entries_for(self.connection.clients.look(host), clone).values()
-        )
+        entries = entries_for(self.connection.clients.look(host), clone)
+        return any(knows(entry, clone.active_hsms) for entry in entries.values())
 
 
 def _failed(drills: Sequence[DrillResult]) -> list[str]:

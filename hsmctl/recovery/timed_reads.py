@@ -30,6 +30,6 @@ class TimedReads:
 
         def wait() -> dict[str, Outcome[T]]:
             arrived = dict(fan.outcomes(self.deadline))
-            return {name: arrived.get(place) or late(name) for place, name in enumerate(names)}
+            return {name: arrived.get(index) or late(name) for index, name in enumerate(names)}
 
         return wait

@@ -66,6 +66,30 @@ def test_a_check_names_a_hidden_site_and_its_fix_works(world) -> None:
     assert world.problems() == {}
 
 
+@pytest.mark.parametrize("path", [SITE, f"{WEB}/pin"])
+def test_a_link_to_nothing_is_neither_replaced_nor_deleted(world, path) -> None:
+    link = {path: HostFile(dangling=True)}
+    world.host.files.update(link)
+    assert f"did not write {path}" in world.do(APPLY, 5).err
+    del world.host.files[path]
+    world.do(APPLY)
+    world.host.files.update(link)
+    assert path in world.problems()["other files"]
+    world.do("integration apply web", 5)
+    assert f"{path} stays" in world.do(REMOVE).err
+    assert world.host.files == BARE | link
+
+
+@pytest.mark.parametrize("files", [{}, {"/u01/db/network/admin/sqlnet.ora": HostFile()}])
+def test_a_shared_file_is_deleted_only_if_it_was_created_for_the_block(world, files) -> None:
+    world.host.files.update(files)
+    world.do("integration apply web --product oracle")
+    world.do("integration apply web")
+    assert "hsmctl" in world.host.files["/u01/db/network/admin/sqlnet.ora"].content
+    world.do(REMOVE)
+    assert world.host.files == BARE | files
+
+
 def test_a_file_that_somebody_put_in_the_place_of_ours_stays(world) -> None:
     world.do(APPLY)
     world.host.files[SITE] = THEIRS

@@ -47,6 +47,16 @@ def test_files_are_written_through_links_with_their_modes_and_put_back(tmp_path)
     assert sorted(path.name for path in tmp_path.iterdir() if not path.is_symlink()) == ["gone", "real"]
 
 
+def test_a_link_to_nothing_is_seen_and_outlasts_a_rollback(tmp_path) -> None:
+    (link := tmp_path / "link").symlink_to("nothing")
+    paths = [str(link), f"{tmp_path}/missing"]
+    assert HOST.files.read(paths) == {}
+    assert HOST.files.read(paths, dangling=True) == {str(link): HostFile(dangling=True)}
+    HOST.files.save(paths, f"{tmp_path}/saved")
+    HOST.files.restore(paths, f"{tmp_path}/saved")
+    assert link.is_symlink()
+
+
 def test_if_one_file_cannot_be_written_none_is(tmp_path) -> None:
     (tmp_path / "first").write_text("old")
     with pytest.raises(Conflict, match="writing files failed"):

@@ -1,13 +1,13 @@
 """The second configuration file of cloudhsm-cli, with this machine as the client host."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.world import CLUSTER, three_hsms
+from support.world import CLUSTER, World, three_hsms
 
-from hsmctl.base.clock import SystemClock
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.host.io.client_hosts import HostConnections
+from hsmctl.connection import Connection
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.lab.client.software import configure, install
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
@@ -18,7 +18,9 @@ def host(folder, cli=""):
     configure(installation, "cluster-original", [], b"")
     cli = cli or str(installation.bin / "cloudhsm-cli")
     entry = ClientEntry(name="local", cli=cli, config_folder=str(installation.etc))
-    return installation, HostDrillFiles(HostConnections({}), [entry], SystemClock())
+    settings = World().hsmctl().settings
+    settings = replace(settings, context=replace(settings.context, clients=(entry,)))
+    return installation, Connection(settings, ask=pytest.fail).use(HostDrillFiles)
 
 
 @pytest.mark.parametrize(("cli", "takes"), [("", True), ("true", False), ("false", False)])

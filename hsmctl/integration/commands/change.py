@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,6 +17,9 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.integration.commands.options import host_option, with_integration_options
 from hsmctl.integration.rules.options import IntegrationOptions
+
+if TYPE_CHECKING:
+    from hsmctl.integration.plans import IntegrationPlans
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,10 +36,8 @@ class IntegrationPlanShown:
 @time_limited("2m")
 def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
-    from hsmctl.integration.plans import IntegrationPlans
-
     session.check_account()
-    planned = session.connection.use(IntegrationPlans).apply(wanted)
+    planned = _plans(session).apply(wanted)
     made = session.connection.operations.with_preconditions(planned.plan)
     document = IntegrationPlanShown(plan=plan_document(made), files=planned.differences)
     return session.show(PLAN, document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK)
@@ -56,9 +58,7 @@ def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) 
     Options that are left out keep their values. The service is restarted only after the test of its configuration. If
     that test or a TLS handshake fails, the earlier files are put back.
     """
-    from hsmctl.integration.plans import IntegrationPlans
-
-    return run_change(session, options, lambda: session.connection.use(IntegrationPlans).apply(wanted).plan)
+    return run_change(session, options, lambda: _plans(session).apply(wanted).plan)
 
 
 @verb("remove", "hsmctl integration remove web --dry-run", "hsmctl integration remove web --host app1")
@@ -67,9 +67,13 @@ def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) 
 @changes
 def remove(session: Session, name: str, host: str, options: ChangeOptions) -> int:
     """Remove everything that `integration apply` wrote on a host. The keys stay on the HSM."""
+    return run_change(session, options, lambda: _plans(session).remove(name, host))
+
+
+def _plans(session: Session) -> IntegrationPlans:
     from hsmctl.integration.plans import IntegrationPlans
 
-    return run_change(session, options, lambda: session.connection.use(IntegrationPlans).remove(name, host))
+    return session.connection.use(IntegrationPlans)
 
 
 def _lines(shown: IntegrationPlanShown, _: Page) -> Iterator[str]:

@@ -11,10 +11,10 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
+from hsmctl.cli.table import Column
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import Page, View, list_view
 from hsmctl.integration.commands.options import host_option, hosts_option
 from hsmctl.integration.records import IntegrationRecords
 from hsmctl.integration.rules.files import paths_of
@@ -82,21 +82,6 @@ def _row(one: Integration) -> IntegrationRow:
     )
 
 
-def _list_lines(rows: tuple[IntegrationRow, ...], page: Page) -> list[str]:
-    columns: tuple[Column[IntegrationRow], ...] = (
-        Column(title="NAME", cell=lambda row: row.name),
-        Column(title="HOST", cell=lambda row: row.host),
-        Column(title="PRODUCT", cell=lambda row: row.product),
-        Column(title="LISTEN", cell=lambda row: row.listen or "–"),
-        Column(title="KEYS", cell=lambda row: ", ".join(key.label for key in row.keys) or "–", shrinks=True),
-        Column(title="EXPIRES", cell=lambda row: row.expires or "–"),
-        Column(title="LIBRARY", cell=lambda row: row.library, wide=True),
-        Column(title="KEYS IN", cell=lambda row: row.cluster_id or row.token or "", wide=True),
-        Column(title="CRYPTO USER", cell=lambda row: row.crypto_user or "–", wide=True),
-    )
-    return table(columns, rows, wide=page.wide, width=page.width)
-
-
 def _show_lines(row: IntegrationRow, _: Page) -> Iterator[str]:
     facts: dict[str, Iterable[str | None]] = {
         "library": [f"{row.library}, {row.module}"],
@@ -116,12 +101,22 @@ def _show_lines(row: IntegrationRow, _: Page) -> Iterator[str]:
         yield from (f"  {'' if place else title:<14}{value}" for place, value in enumerate(filter(None, values)))
 
 
-LIST: View[tuple[IntegrationRow, ...]] = View(
-    schema="integration.list@1",
-    document=tuple[IntegrationRow, ...],
-    lines=_list_lines,
-    names=lambda rows: [row.name for row in rows],
-    items=lambda rows: rows,
+_COLUMNS: tuple[Column[IntegrationRow], ...] = (
+    Column(title="NAME", cell=lambda row: row.name),
+    Column(title="HOST", cell=lambda row: row.host),
+    Column(title="PRODUCT", cell=lambda row: row.product),
+    Column(title="LISTEN", cell=lambda row: row.listen or "–"),
+    Column(title="KEYS", cell=lambda row: ", ".join(key.label for key in row.keys) or "–", shrinks=True),
+    Column(title="EXPIRES", cell=lambda row: row.expires or "–"),
+    Column(title="LIBRARY", cell=lambda row: row.library, wide=True),
+    Column(title="KEYS IN", cell=lambda row: row.cluster_id or row.token or "", wide=True),
+    Column(title="CRYPTO USER", cell=lambda row: row.crypto_user or "–", wide=True),
+)
+LIST = list_view(
+    "integration.list@1",
+    IntegrationRow,
+    _COLUMNS,
+    lambda row: row.name,
     nothing="no integrations; hsmctl help integrations shows how to make one",
 )
 SHOW: View[IntegrationRow] = View(

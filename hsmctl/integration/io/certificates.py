@@ -23,9 +23,8 @@ def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:
 
 def chain_for(public_key: str, certificates: Sequence[ServiceCertificate]) -> str:
     """The last certificate to expire of a key, and its issuers without the root, PEM; empty if the key has none."""
-    chain = sorted((each for each in certificates if each.public_key == public_key), key=lambda each: each.not_after)[
-        -1:
-    ]
+    own = (each for each in certificates if each.public_key == public_key)
+    chain = sorted(own, key=lambda each: each.not_after)[-1:]
     issuers = {each.subject: each for each in certificates if each.subject != each.issuer}
     while chain and chain[-1].issuer in issuers:
         chain.append(issuers.pop(chain[-1].issuer))

@@ -1,4 +1,4 @@
-"""The interface `ServiceFiles`, with a POSIX shell and GNU coreutils."""
+"""Reads, writes and restores the files of a host, with a POSIX shell and GNU coreutils."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ for path; do
     elif [ "$(stat -Lc %s "$path")" -gt 4194304 ]; then echo "$path is larger than 4 MiB" >&2; exit 1
     else content=$(base64 -w0 "$path"); fi
     echo "file $n $(stat -Lc '%a %U' "$path") $content"
+  elif [ -L "$path" ]; then echo "dangling $n"
   fi
   n=$((n + 1))
 done"""
@@ -31,7 +32,7 @@ sync -f "$folder.new"; mv "$folder.new" "$folder"
 _RESTORE = """[ -d "$folder" ] || exit 0; n=0
 for path; do
   if [ -z "$path" ]; then :
-  elif [ ! -e "$folder/$n" ]; then rm -f "$path"
+  elif [ ! -e "$folder/$n" ]; then [ ! -e "$path" ] || rm -f "$path"
   elif ! cmp -s "$folder/$n" "$path" || [ "$(stat -c %a%U "$folder/$n")" != "$(stat -Lc %a%U "$path")" ]; then
     path=$(readlink -m "$path"); cp -a --remove-destination "$folder/$n" "$path.hsmctl"; mv -fT "$path.hsmctl" "$path"
   fi
@@ -52,12 +53,16 @@ class ServiceFiles:
         script = f'for path in {word}; do [ ! -e "$path" ] || printf "path %s\\n" "$path"; done'
         return re.findall(r"^path (.*)$", self.shell.run(f"listing {folder}/{pattern}", script), re.MULTILINE)
 
-    def read(self, paths: Sequence[str]) -> Mapping[str, HostFile]:
-        """Those of the files and folders that exist. Libraries (*.so) have their SHA-256 as content."""
-        found = _FILE.findall(self.shell.run("reading files", f"set -- {join(paths)}", _READ))
-        return {
+    def read(self, paths: Sequence[str], *, dangling: bool = False) -> Mapping[str, HostFile]:
+        """Those of the files and folders that exist, and links to nothing if they are wanted.
+
+        Libraries (*.so) have their SHA-256 as content.
+        """
+        said = self.shell.run("reading files", f"set -- {join(paths)}", _READ)
+        links = re.findall(r"^dangling ([0-9]+)$", said, re.MULTILINE) if dangling else ()
+        return {paths[int(place)]: HostFile(dangling=True) for place in links} | {
             paths[int(place)]: HostFile(base64.b64decode(content).decode(errors="surrogateescape"), int(mode, 8), owner)
-            for place, mode, owner, content in found
+            for place, mode, owner, content in _FILE.findall(said)
         }
 
     def write(self, changes: FileChanges) -> None:

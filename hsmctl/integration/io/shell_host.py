@@ -1,4 +1,4 @@
-"""The interfaces `ServiceHost` and `ServiceHosts`, with the shell of a Linux host."""
+"""Asks a Linux host about its software and services, and runs their commands, through its shell."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import PurePosixPath
 from shlex import join, quote
-from typing import Self
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied
-from hsmctl.connection import Connection
-from hsmctl.host.io.context_clients import ContextClients
+from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
 from hsmctl.integration.io.shell_files import ServiceFiles
@@ -24,6 +24,9 @@ from hsmctl.integration.rules.host_commands import HostCommand
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration
 from hsmctl.integration.rules.listeners import address_of
 from hsmctl.integration.rules.web_servers import plain_name
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.context_clients import ContextClients
 
 _SOFTWARE = r"""set +e; exec 2>/dev/null
 folder() { openssl version "$1" | cut -d'"' -f2; }
@@ -182,26 +185,24 @@ class ServiceHost:
         return said
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceHosts:
+class ServiceHosts(Service):
     """The client hosts of a context."""
-
-    clients: ContextClients
-
-    @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(ContextClients(connection.hosts, connection.context.clients, connection.clock))
 
     def names(self) -> tuple[str, ...]:
         """Their names, in the order of the context."""
-        return self.clients.names()
+        return self._clients.names()
 
     @contextmanager
     def open(self, name: str) -> Iterator[ServiceHost]:
-        """Connect to one; raises the errors of `ClientHosts.connect`."""
-        with self.clients.connected(name) as (host, _, entry):
+        """Connect to one; raises the errors of `ContextClients.connected`."""
+        with self._clients.connected(name) as (host, _, entry):
             yield ServiceHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
+
+    @cached_property
+    def _clients(self) -> ContextClients:
+        from hsmctl.host.io.context_clients import ContextClients
+
+        return ContextClients(self.connection.hosts, self.context.clients, self.clock)
 
 
 def _socket(text: str) -> tuple[str, int]:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from difflib import unified_diff
 
 from hsmctl.base.errors import Conflict
 from hsmctl.integration.rules.host import HostFile
 
 TOP = r"\A"
 END = r"\Z"
+_WAS_EMPTY = "# This file was empty, and stays when these lines are removed.\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,11 +78,11 @@ def file_changes(
     """
     changes: dict[str, OwnFile | EditedFile | None] = {}
     for part in (each for each in old if each.path in present):
-        rest = without_block(name, part.path, present[part.path].content) if isinstance(part, MarkedBlock) else ""
-        changes[part.path] = EditedFile(rest) if rest else None
+        text = present[part.path].content
+        changes[part.path] = _unmarked(name, part.path, text) if isinstance(part, MarkedBlock) else None
     for part in new:
-        text = present.get(part.path, HostFile()).content
-        changes[part.path] = part if isinstance(part, OwnFile) else EditedFile(with_block(name, part, text))
+        file = present.get(part.path)
+        changes[part.path] = part if isinstance(part, OwnFile) else _marked(name, part, file)
     return {path: change for path, change in changes.items() if not _is_there(change, present.get(path))}
 
 
@@ -106,8 +108,9 @@ def edits_since(
     return changes
 
 
-def with_block(name: str, block: MarkedBlock, text: str) -> str:
+def with_block(name: str, block: MarkedBlock, text: str, *, was_empty: bool = False) -> str:
     """The text with the block; a block that is there keeps its place."""
+    note = _WAS_EMPTY if was_empty or _WAS_EMPTY in text else ""
     if block.disables:
         text = re.sub(f"^(?={block.disables})", _disabled(name), text, flags=re.MULTILINE)
     place = _find(name, block.path, text) or re.search(block.before, text, re.MULTILINE)
@@ -115,7 +118,7 @@ def with_block(name: str, block: MarkedBlock, text: str) -> str:
         raise Conflict(f"cannot edit {block.path}", "hsmctl finds no place for its lines", "check the file's syntax")
     head, (begin, end) = text[: place.start()], _marks(name, block.path)
     line_end = "\n" if head and not head.endswith("\n") else ""
-    return f"{head}{line_end}{begin}\n{block.content}{end}\n{text[place.end() :]}"
+    return f"{head}{line_end}{begin}\n{note}{block.content}{end}\n{text[place.end() :]}"
 
 
 def without_block(name: str, path: str, text: str) -> str:
@@ -129,6 +132,17 @@ def with_blank_block(name: str, path: str, text: str) -> str:
     """The text with empty lines instead of the block."""
     found = _find(name, path, text)
     return text[: found.start()] + "\n" * found[0].count("\n") + text[found.end() :] if found else text
+
+
+def _marked(name: str, block: MarkedBlock, file: HostFile | None) -> EditedFile:
+    text = file.content if file else ""
+    return EditedFile(with_block(name, block, text, was_empty=file is not None and not text))
+
+
+def _unmarked(name: str, path: str, text: str) -> EditedFile | None:
+    """None if the file was created for the block and has nothing else."""
+    rest = without_block(name, path, text)
+    return EditedFile(rest) if rest or not text or _WAS_EMPTY in text else None
 
 
 def _is_there(change: OwnFile | EditedFile | None, file: HostFile | None) -> bool:
@@ -154,3 +168,33 @@ def _marks(name: str, path: str) -> tuple[str, str]:
 
 def _disabled(name: str) -> str:
     return f"# hsmctl integration {name}: disabled: "
+
+
+def differences(changes: FileChanges, shown: Sequence[FilePart], present: Mapping[str, HostFile]) -> dict[str, str]:
+    """A text for each changed file; `shown` are the parts with dots instead of the PIN.
+
+    Neither secrets nor unchanged lines, which may hold secrets of others, are shown.
+    """
+    own = {part.path: part for part in shown if isinstance(part, OwnFile)}
+    return {
+        path: "\n".join(_lines(own.get(path, change), present.get(path, HostFile()).content))
+        for path, change in changes.items()
+    }
+
+
+def _lines(change: OwnFile | EditedFile | None, old: str) -> list[str]:
+    if change is None:
+        return ["deleted"]
+    if isinstance(change, EditedFile):
+        return _changed(old, change.content)
+    about = f"{change.topic}, owner {change.owner}, mode {change.mode:04o}"
+    if change.copy_of:
+        return [f"{about}, a copy of {change.copy_of}"]
+    if not change.derived or change.topic in ("certificate", "key reference"):
+        return [about]
+    return [about, *_changed("" if change.secret else old, change.content)]
+
+
+def _changed(old: str, new: str) -> list[str]:
+    found = list(unified_diff(old.splitlines(), new.splitlines(), n=0, lineterm=""))[2:]
+    return [line for line in found if not line.startswith("@@")]

@@ -1,13 +1,15 @@
-"""All files of an integration, and those that every product has: PIN, environment, certificates, record."""
+"""The files that an integration has on its host, and how they are told from files of others at the same paths."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 
+from hsmctl.base.findings import Finding
 from hsmctl.integration.rules import java, openssl, oracle
 from hsmctl.integration.rules.file_parts import FilePart, MarkedBlock, OwnFile, lines
-from hsmctl.integration.rules.host import layout_of
+from hsmctl.integration.rules.finding import bad, ok
+from hsmctl.integration.rules.host import HostFile, layout_of
 from hsmctl.integration.rules.integration import (
     FOLDER,
     LAB_TOKENS,
@@ -116,3 +118,37 @@ def _drop_ins(integration: Integration) -> str:
 
 def _sourcing(integration: Integration) -> str:
     return f"set -a; . {integration.path('environment')}; set +a"
+
+
+NO_FILE_REPLACED = "only files of hsmctl are replaced"
+
+
+def foreign_files(
+    one: Integration, parts: Sequence[FilePart], installed: Integration | None, present: Mapping[str, HostFile]
+) -> list[str]:
+    """The paths of these parts at which the host has a file that hsmctl did not write, or a link to nothing."""
+    recorded = set(paths_of(installed))
+    if installed is None and one.path("environment") in present.get(one.path("run"), HostFile()).content:
+        # Only the record was deleted, which is the fix for a damaged one.
+        recorded = {path for path in present if path.startswith(f"{one.path()}/")}
+    there = (part for part in parts if part.path in present)
+    return [part.path for part in there if not _may_change(part, present[part.path], recorded=part.path in recorded)]
+
+
+def own_parts(one: Integration | None, present: Mapping[str, HostFile]) -> list[FilePart]:
+    """The parts of an installed integration, except files that somebody has replaced with their own."""
+    foreign = foreign_files(one, parts_of(one), one, present) if one else []
+    return [part for part in parts_of(one) if part.path not in foreign]
+
+
+def foreign_finding(one: Integration, paths: Sequence[str]) -> Finding:
+    """Whether the integration can be written without replacing one of these files."""
+    if not paths:
+        return ok("other files", "no file of somebody else is in the way")
+    return bad("other files", f"hsmctl did not write {', '.join(paths)}", f"rename or move that on {one.host}")
+
+
+def _may_change(part: FilePart, file: HostFile, *, recorded: bool) -> bool:
+    if file.dangling or not isinstance(part, OwnFile):
+        return not file.dangling
+    return part.mark in file.content if part.mark and file.content.strip() else recorded

@@ -17,6 +17,8 @@ class HostFile:
     content: str = field(default="", repr=False)
     mode: int = 0o644
     owner: str = "root"
+    dangling: bool = False
+    """Whether it is a link to nothing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.base.text_format import counted
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.integration.rules.file_parts import FileChanges
 from hsmctl.integration.rules.files import paths_of
@@ -33,6 +34,25 @@ class IntegrationAction(StrEnum):
 _READ_AT_START = ("pin", "environment", "openssl.cnf")
 
 
+@dataclass(frozen=True, kw_only=True)
+class _ChangeInputs(Inputs):
+    """Of every step: two records, and flags that are `yes` or empty."""
+
+    integration: str
+    before: str
+    removes: str
+    running: str
+    password_file: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestartInputs(Inputs):
+    """Of the step that restarts the service."""
+
+    verb: str
+    """restart, reload or stop."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IntegrationChange:
     """An integration that is made, changed or removed."""
@@ -47,26 +67,27 @@ class IntegrationChange:
     @classmethod
     def of(cls, step: Step, found: Mapping[str, str]) -> IntegrationChange:
         """The change that a step belongs to, with the certificates that earlier steps made."""
-        inputs, planned = step.inputs, parse_record(step.inputs["integration"])
+        inputs = _ChangeInputs.of(step.inputs)
+        planned = parse_record(inputs.integration)
         keys = (replace(key, certificate=found.get(f"{key.kind}.crt", key.certificate)) for key in planned.keys)
         return cls(
             integration=replace(planned, keys=tuple(keys)),
-            before=parse_record(inputs["before"]) if inputs["before"] else None,
-            removes=bool(inputs["removes"]),
-            running=bool(inputs["running"]),
-            password_file=inputs["password_file"],
+            before=parse_record(inputs.before) if inputs.before else None,
+            removes=bool(inputs.removes),
+            running=bool(inputs.running),
+            password_file=inputs.password_file,
         )
 
     def carried_by(self, step: Step) -> Step:
         """The step with the inputs that `of` reads."""
-        inputs = {
-            "integration": record_of(self.integration),
-            "before": record_of(self.before) if self.before else "",
-            "removes": "yes" if self.removes else "",
-            "running": "yes" if self.running else "",
-            "password_file": self.password_file,
-        }
-        return replace(step, inputs={**inputs, **step.inputs})
+        inputs = _ChangeInputs(
+            integration=record_of(self.integration),
+            before=record_of(self.before) if self.before else "",
+            removes="yes" if self.removes else "",
+            running="yes" if self.running else "",
+            password_file=self.password_file,
+        )
+        return replace(step, inputs={**inputs.stored(), **step.inputs})
 
     @property
     def after(self) -> Integration | None:
@@ -112,7 +133,7 @@ def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceSt
         says = f"{verb} {one.unit}"
         if not change.running:
             says = f"leave {one.unit} stopped" if change.removes else f"start {one.unit}"
-        yield Step(action=IntegrationAction.RESTART_SERVICE, says=says, inputs={"verb": verb})
+        yield Step(action=IntegrationAction.RESTART_SERVICE, says=says, inputs=RestartInputs(verb=verb).stored())
     if one.product in SERVERS and not change.removes:
         says = f"check that port {one.port} completes a TLS handshake with each key"
         yield Step(action=IntegrationAction.CHECK_SERVICE, says=says, effect=Effect.WAIT)

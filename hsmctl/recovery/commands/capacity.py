@@ -14,6 +14,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.capacity import Capacities
+from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.commands.finding_output import check_of, fix_lines
 from hsmctl.recovery.rules.capacity import LimitUse
 from hsmctl.recovery.rules.finding import OK, worst
@@ -46,8 +47,6 @@ def capacity(session: Session, cluster: str | None, deadline: float) -> int:
 
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
     """
-    from hsmctl.recovery.drills import lasting_cluster
-
     session.check_account()
     chosen = lasting_cluster(session.connection, cluster)
     found = session.connection.use(Capacities).read(chosen, deadline - session.age())

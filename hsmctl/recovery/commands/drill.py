@@ -22,6 +22,7 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.backups import Backups
+from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, DrillVerdict, origin
 
 _MARKS = {DrillVerdict.PASSED: Mark.REPORTED, DrillVerdict.FAILED: Mark.BAD, DrillVerdict.UNKNOWN: Mark.UNREADABLE}
@@ -81,23 +82,23 @@ verbs = (drill,)
 
 def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
     """The named backup, or the cluster's newest; the cluster can be deleted or in another region."""
-    from hsmctl.recovery.drills import Drills, lasting_cluster
+    from hsmctl.recovery.drills import Drills
 
     connection = session.connection
     if name is None:
         return connection.use(Drills).newest(cluster or lasting_cluster(connection, None).cluster_id)
-    found = session.connection.use(Backups).show(name)
+    found = connection.use(Backups).show(name)
     if cluster not in (None, origin(found)):
         raise Conflict(name, f"it is a backup of {origin(found)}", f"hsmctl backup list {cluster}")
     return found
 
 
 def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
-    from hsmctl.recovery.drills import DrillRunners
+    from hsmctl.recovery.drills import Drills
 
     with suppress(DrillNotPassed):
         run_with_progress(session, events)
-    result = session.connection.use(DrillRunners).result(plan.steps[0])
+    result = session.connection.use(Drills).result(plan.steps[0])
     return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code)
 
 

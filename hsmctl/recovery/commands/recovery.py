@@ -18,6 +18,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Page, View
+from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
@@ -65,7 +66,6 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
 
     Exit code 1: something is missing. 6: something could not be read.
     """
-    from hsmctl.recovery.drills import lasting_cluster
     from hsmctl.recovery.report import RecoveryReports
 
     session.check_account()
@@ -100,15 +100,12 @@ def manifest(
     It is kept in the state folder and holds no secret. A cluster whose HSMs differ is refused.
     """
     from hsmctl.access.signing_keys import SigningKeyOpener
-    from hsmctl.recovery.drills import lasting_cluster
     from hsmctl.recovery.manifests import Manifests
 
     session.check_account()
     connection = session.connection
     chosen = lasting_cluster(connection, cluster)
-    opened = session.connection.use(SigningKeyOpener).open(
-        key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key))
-    )
+    opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(Prompt(PromptKind.PASSPHRASE, key)))
     signed = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)
     written = ManifestWritten(
         cluster_id=chosen.cluster_id,

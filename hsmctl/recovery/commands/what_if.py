@@ -13,6 +13,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
+from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines, fix_lines
 from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
 from hsmctl.recovery.rules.what_if import Loss, LossOutcome, after, losses
@@ -64,8 +65,6 @@ def what_if(
 
     It changes nothing and uses no key. Exit code 1: something would be lost or stop. 6: something is unknown.
     """
-    from hsmctl.recovery.drills import lasting_cluster
-
     if zone is not None and hsm is not None:
         raise UsageError("cluster what-if", "give either --zone or --hsm", f"--zone {zone}")
     session.check_account()
@@ -85,18 +84,16 @@ verbs = (what_if,)
 def _without(
     session: Session, cluster: Cluster, lost: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
-    connection, login = session.connection, None if via == "control" else session.connection.checking_login()
-    facts = connection.use(WhatIfs).facts(
-        cluster, connection.use(WhatIfs).key_reader(login, by_host=via == "login"), seconds
-    )
+    what_ifs, login = session.connection.use(WhatIfs), None if via == "control" else session.connection.checking_login()
+    facts = what_ifs.facts(cluster, what_ifs.key_reader(login, by_host=via == "login"), seconds)
     return tuple(after(facts, loss) for loss in lost)
 
 
 def _without_region(session: Session, cluster: Cluster, seconds: float) -> tuple[LossOutcome, ...]:
     from hsmctl.recovery.report import RecoveryReports
 
-    connection = session.connection
-    facts = connection.use(WhatIfs).facts(cluster, connection.use(WhatIfs).key_reader(None), seconds / 2)
+    connection, what_ifs = session.connection, session.connection.use(WhatIfs)
+    facts = what_ifs.facts(cluster, what_ifs.key_reader(None), seconds / 2)
     standby = connection.use(RecoveryReports).report(cluster, seconds=seconds / 2).standby
     return (after(facts, Loss("region", cluster.region), standby),)
 

@@ -6,21 +6,16 @@ Its name follows from the cluster's id, so that a resumed drill finds it.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Self
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.connection import Connection
+from hsmctl.connection import Service
 from hsmctl.host.io.context_clients import ConnectedClient, ContextClients
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import PORTS
-
-if TYPE_CHECKING:
-    from hsmctl.host.io.client_hosts import HostConnections
 
 _MISSING = "/nonexistent/hsmctl-drill"
 _TRY = """IFS= read -r cli; file=$(mktemp) || exit; trap 'rm -f "$file"' EXIT; cat > "$file"
@@ -30,46 +25,41 @@ _WRITE = f'{_FILE}; umask 077; cat > "$file" && echo "$file"'
 _REMOVE = f'{_FILE}; rm -f -- "$file"'
 
 
-class HostDrillFiles:
-    """A second configuration file of cloudhsm-cli on a client host. Methods raise the errors of `Clients`."""
-
-    @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(connection.hosts, connection.context.clients, connection.clock)
-
-    def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
-        self._clients = ContextClients(hosts, entries, clock)
+class HostDrillFiles(Service):
+    """A second configuration file of cloudhsm-cli on a client host."""
 
     def takes_own_file(self, host: str) -> bool:
         """Offer a configuration that names a missing file: a cloudhsm-cli that read it names that file in its error."""
         missing = dict.fromkeys(("client_cert_hsm_tls_path", "client_key_hsm_tls_path"), _MISSING)
-        with self._clients.connected(host) as client:
+        with self._connected(host) as client:
             return _MISSING in _run(client, _TRY, f"{client.entry.cli or CLI}\n{_changed(client, 0, missing)}")
 
     def write(self, host: str, cluster: Cluster, like: int) -> str:
-        """Write a file for this cluster, with the certificates of the configured cluster at this place; its path."""
+        """Write a file for this cluster, with the certificates of the configured cluster at this index; its path."""
         members = {
             "cluster_id": cluster.cluster_id,
             "servers": [{"hostname": hsm.address, "port": min(PORTS), "enable": True} for hsm in cluster.active_hsms],
             "options": {"disable_key_availability_check": True},
         }
-        with self._clients.connected(host) as client:
+        with self._connected(host) as client:
             return _run(client, _WRITE, f"{cluster.cluster_id}\n{_changed(client, like, members)}").splitlines()[-1]
 
     def remove(self, host: str, cluster_id: str) -> None:
         """Remove the file of this cluster, if there is one."""
-        with self._clients.connected(host) as client:
+        with self._connected(host) as client:
             _run(client, _REMOVE, f"{cluster_id}\n")
 
+    def _connected(self, host: str) -> AbstractContextManager[ConnectedClient]:
+        return ContextClients(self.connection.hosts, self.context.clients, self.clock).connected(host)
 
-def _changed(client: ConnectedClient, place: int, members: Mapping[str, object]) -> str:
-    """The host's configuration with only the cluster at this place, and these members replaced."""
+
+def _changed(client: ConnectedClient, index: int, members: Mapping[str, object]) -> str:
+    """The host's configuration with only the cluster at this index, and these members replaced."""
     path = f"{client.entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
     text = client.files.read(path)
     parse_configuration(f"{client.entry.name}: {path}", text)
     document = json.loads(text)
-    chosen = [{**each, "cluster": {**each["cluster"], **members}} for each in document["clusters"][place : place + 1]]
+    chosen = [{**each, "cluster": {**each["cluster"], **members}} for each in document["clusters"][index : index + 1]]
     return json.dumps({**document, "clusters": chosen})
 
 

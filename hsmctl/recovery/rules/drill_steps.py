@@ -1,16 +1,14 @@
-"""The steps of a drill, the tags of its temporary cluster, and what an unfinished drill left in AWS.
-
-Every step has the inputs `drill` (its id), `source` (the cluster whose backup is tried), `backup` and `region`.
-"""
+"""The steps of a drill, and their inputs."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
@@ -25,6 +23,51 @@ class DrillAction(StrEnum):
     COMPARE_MANIFEST = "compare-manifest"
     UNCONFIGURE_CLIENT = "unconfigure-client"
     REPORT_DRILL = "report-drill"
+
+
+@dataclass(frozen=True, kw_only=True)
+class DrillInputs(Inputs):
+    """Of every step."""
+
+    drill: str
+    """The drill's id."""
+    source: str
+    """The cluster whose backup is tried."""
+    backup: str
+    region: str
+    temporary_cluster: str | None = None
+    """Only a plan that deletes what a drill left knows it."""
+
+    def added_to(self, steps: Iterable[Step]) -> tuple[Step, ...]:
+        """The steps, each with these inputs too."""
+        return tuple(replace(step, inputs={**step.inputs, **self.stored()}) for step in steps)
+
+
+@dataclass(frozen=True, kw_only=True)
+class AdmissionInputs(Inputs):
+    """Of the step that opens the security group."""
+
+    peers: tuple[str, ...]
+
+
+@dataclass(frozen=True, kw_only=True)
+class DrillHostInputs(Inputs):
+    """Of the steps on the client host."""
+
+    host: str
+    own_file: str
+    """`yes` or empty."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ComparisonInputs(Inputs):
+    """Of the step that compares."""
+
+    manifest: str
+    sha256: str
+    backup_at: str
+    older: str
+    """The backup before this one, if there is one."""
 
 
 REMOVAL = (
@@ -66,19 +109,19 @@ class DrillClient:
         return 1 if self.own_file else 2
 
 
-def drill_steps(client: DrillClient, zone: str, compared: Mapping[str, str]) -> tuple[Step, ...]:
-    """The steps after the cluster is created; `compared` are the inputs of the comparison."""
-    host = {"host": client.name, "own_file": "yes" if client.own_file else ""}
+def drill_steps(client: DrillClient, zone: str, compared: ComparisonInputs) -> tuple[Step, ...]:
+    """The steps after the cluster is created."""
+    host = DrillHostInputs(host=client.name, own_file="yes" if client.own_file else "").stored()
     admit = Step(
         action=DrillAction.ADMIT_CLIENT,
         says=f"allow {client.name} ({', '.join(client.peers)}) in the temporary cluster's security group",
-        inputs={"peers": " ".join(client.peers)},
+        inputs=AdmissionInputs(peers=client.peers).stored(),
         permissions=("ec2:AuthorizeSecurityGroupIngress",),
     )
     compare = Step(
         action=DrillAction.COMPARE_MANIFEST,
         says=f"read users and keys through {client.name}, compare them with the manifest, record the result",
-        inputs={**host, **compared},
+        inputs={**host, **compared.stored()},
         permissions=("cloudwatch:GetMetricData",),
     )
     hsms = add_steps(Cluster(cluster_id="", state=ClusterState.ACTIVE, region=""), [zone] * client.hsms)
@@ -87,8 +130,3 @@ def drill_steps(client: DrillClient, zone: str, compared: Mapping[str, str]) -> 
     )
     report = Step(action=DrillAction.REPORT_DRILL, says="report the result", effect=Effect.WAIT)
     return admit, *hsms, compare, *REMOVAL, forget, report
-
-
-def with_inputs(steps: Iterable[Step], inputs: Mapping[str, str]) -> tuple[Step, ...]:
-    """The steps, each with these inputs too."""
-    return tuple(replace(step, inputs={**step.inputs, **inputs}) for step in steps)

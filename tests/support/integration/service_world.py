@@ -43,13 +43,14 @@ SOFTWARE = HostSoftware(
 
 
 class MemoryFiles(dict):
-    """The interface `ServiceFiles`."""
+    """Stands in for `ServiceFiles`."""
 
     def find(self, folder, pattern):
         return [path for path in self if fnmatchcase(path, f"{folder}/{pattern}")]
 
-    def read(self, paths):
-        return {path: self[path] for path in paths if path in self}
+    def read(self, paths, *, dangling=False):
+        found = {path: self[path] for path in paths if path in self}
+        return {path: file for path, file in found.items() if dangling or not getattr(file, "dangling", False)}
 
     def write(self, changes):
         for path, change in changes.items():
@@ -75,7 +76,7 @@ class MemoryFiles(dict):
 
 @dataclass
 class MemoryServiceHost:
-    """The interfaces `ServiceHosts` and `ServiceHost`: one host, whose server reads its certificates when it starts."""
+    """Stands in for `ServiceHosts` and its one host, whose server reads its certificates when it starts."""
 
     files: MemoryFiles = field(default_factory=lambda: MemoryFiles(BARE))
     state: ServiceState = field(

@@ -1,37 +1,66 @@
-"""Chooses the keys of an integration, and plans what they lack: the key itself, or a certificate."""
+"""Chooses the keys of an integration, and plans and runs the steps for what they lack: the key, or a certificate."""
 
 from __future__ import annotations
 
 import secrets
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.output_files import check_outputs
+from hsmctl.base.output_files import check_outputs, write_output
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.cluster.output_kinds import CSR_FILE
+from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import chain_for, read_certificates
-from hsmctl.integration.key_runners import REQUEST_FILE
 from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
 from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
-from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas
-from hsmctl.key.certificates import KeyCertificates
+from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
+from hsmctl.key.certificates import CertificateIssuer, KeyCertificates
 from hsmctl.key.io.certificates import alternative_names, parse_subject
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.rules.issuing import CertificateOrder
 from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_data import Subject
 from hsmctl.token.rules.key_name import KeyName, choose
+
+_REQUEST_FILE = replace(CSR_FILE, mode=0o644, makes_folder=True, failure=Conflict)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServiceKeyInputs(Inputs):
+    """Of a step for one key."""
+
+    key: str
+    """Its label."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServiceCertificateInputs(ServiceKeyInputs):
+    """Of a step that requests or issues a certificate; without a CA it is self-signed."""
+
+    subject: str
+    days: int
+    path: str | None = None
+    """The file for the request."""
+    ca_key: str | None = None
+    ca_token: str | None = None
+    ca_certificate: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class KeyPlanner:
     """Plans the keys for one set of options."""
 
+    connection: Connection
     hsm: ServiceKeys
     options: IntegrationOptions
 
@@ -55,7 +84,7 @@ class KeyPlanner:
 
     def preconditions(self, integration: Integration) -> Iterator[Precondition]:
         """What must hold for the keys that exist."""
-        now = self.hsm.services.clock.now()
+        now = self.connection.clock.now()
         for key in (each for each in integration.keys if each.identity in self.hsm.listed):
             if integration.product in CERTIFIED:
                 yield required(f"{key.label} can sign", [signing_finding(self.hsm.listed[key.identity])])
@@ -67,14 +96,15 @@ class KeyPlanner:
     def steps(self, integration: Integration) -> Iterator[Step]:
         """The steps for each key."""
         for key in integration.keys:
+            inputs = ServiceKeyInputs(key=key.label).stored()
             if key.identity not in self.hsm.listed:
                 says = f"create the {key.algorithm} key {key.label} in {integration.cluster_id or integration.token}"
-                yield Step(action=KeyAction.MAKE_KEY, says=says, inputs={"key": key.label})
+                yield Step(action=KeyAction.MAKE_KEY, says=says, inputs=inputs)
             if integration.product in CERTIFIED and not key.certificate:
                 yield self._certify(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
                 says = f"store the certificate of {key.label} on the token, instead of one with the same label and id"
-                yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs={"key": key.label})
+                yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs=inputs)
 
     def _named(self, integration: Integration, name: str) -> ServiceKey:
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
@@ -129,33 +159,105 @@ class KeyPlanner:
         parse_subject(subject)
         if integration.server_names:
             alternative_names(integration.server_names)
-        inputs = {"key": key.label, "subject": subject, "days": str(source.days)}
+        inputs = ServiceCertificateInputs(key=key.label, subject=subject, days=source.days)
         if source.csr_folder:
             path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
-            check_outputs((Path(path), REQUEST_FILE))
+            check_outputs((Path(path), _REQUEST_FILE))
             says = f"write a certificate signing request for {subject} and {key.label} to {path}"
-            return Step(action=IntegrationAction.REQUEST_CERTIFICATE, says=says, inputs={**inputs, "path": path})
+            inputs = replace(inputs, path=path)
+            return Step(action=IntegrationAction.REQUEST_CERTIFICATE, says=says, inputs=inputs.stored())
         signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"
         says = f"issue a certificate for {subject} and {key.label}, for {source.days} days, {signer}"
-        return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs | self._authority(integration))
+        if source.ca_key:
+            pem = self._ca_certificate(integration)
+            inputs = replace(inputs, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=pem)
+        return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
 
-    def _authority(self, integration: Integration) -> dict[str, str]:
-        """The inputs that name the CA, which is looked up now, before any key is created."""
-        source, services = self.options.certificates, self.hsm.services
-        if not source.ca_key:
-            return {}
+    def _ca_certificate(self, integration: Integration) -> str:
+        """The CA is looked up now, before any key is created."""
+        source, connection = self.options.certificates, self.connection
         if not integration.server_names:
             raise UsageError(
                 "--ca-key", "it issues certificates for servers", "--server-name NAME, or --csr-out FOLDER"
             )
-        replicas = find_replicas(services, "", source.ca_token) if source.ca_token else self.hsm.replicas
-        certificates, name = services.use(KeyCertificates), KeyName.parse(source.ca_key)
+        replicas = find_replicas(connection, "", source.ca_token) if source.ca_token else self.hsm.replicas
+        certificates, name = connection.use(KeyCertificates), KeyName.parse(source.ca_key)
         if source.ca_certificate:
             pem = self._pem("--ca-cert", source.ca_certificate)
             certificates.of_key(replicas, name, KeyFormats().certificates(pem.encode()), seconds=SECONDS)
-        else:
-            pem = certificates.certificate_of_key(replicas, name, seconds=SECONDS)
-        return {"ca_key": source.ca_key, "ca_token": source.ca_token, "ca_certificate": pem}
+            return pem
+        return certificates.certificate_of_key(replicas, name, seconds=SECONDS)
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceKeyStep:
+    """One step for one key. Each can be repeated."""
+
+    connection: Connection
+    hsm: ServiceKeys
+    integration: Integration
+    step: Step
+
+    def create(self) -> StepResults:
+        """Create the key, unless an interrupted run has."""
+        if self._key.identity not in self.hsm.listed:
+            self.hsm.generate(self._key)
+        return {}
+
+    def request(self) -> StepResults:
+        """Write a certificate signing request on this machine."""
+        path = Path(self._inputs.path or "")
+        write_output(path, _REQUEST_FILE, self._request())
+        return {f"{self._key.kind}_csr": str(path)}
+
+    def issue(self) -> StepResults:
+        """Issue the certificate."""
+        pem = self._signed_by_ca(self._inputs.ca_key) if self._inputs.ca_key else self._self_signed()
+        return {f"{self._key.kind}.crt": pem.decode()}
+
+    def store(self) -> StepResults:
+        """Store the certificate and its issuers on the token."""
+        self.hsm.store_certificates(self._key)
+        return {}
+
+    def _signed_by_ca(self, ca_key: str) -> bytes:
+        """The key of the CA is used as the crypto user of the context."""
+        inputs, issuer = self._inputs, self.connection.use(CertificateIssuer)
+        replicas = find_replicas(self.connection, "", inputs.ca_token) if inputs.ca_token else self.hsm.replicas
+        name, order = KeyName.parse(ca_key), CertificateOrder(days=inputs.days)
+        ca_file = (inputs.ca_certificate or "").encode()
+        return issuer.issue(replicas, name, self._request(), order, ca_file=ca_file, seconds=SECONDS).chain
+
+    def _self_signed(self) -> bytes:
+        hsm, name, days = self.hsm, name_of(self._key), self._inputs.days
+        return hsm.certificates.self_signed(
+            hsm.replicas, name, self._subject, "sha256", days, ca=False, seconds=SECONDS
+        )
+
+    def _request(self) -> bytes:
+        hsm = self.hsm
+        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "sha256", seconds=SECONDS)
+
+    @property
+    def _inputs(self) -> ServiceCertificateInputs:
+        return ServiceCertificateInputs.of(self.step.inputs)
+
+    @property
+    def _key(self) -> ServiceKey:
+        label = ServiceKeyInputs.of(self.step.inputs).key
+        return next(key for key in self.integration.keys if key.label == label)
+
+    @property
+    def _subject(self) -> Subject:
+        return Subject(self._inputs.subject, self.integration.server_names)
+
+
+KEY_STEPS: Mapping[str, Callable[[ServiceKeyStep], StepResults]] = {
+    KeyAction.MAKE_KEY: ServiceKeyStep.create,
+    IntegrationAction.REQUEST_CERTIFICATE: ServiceKeyStep.request,
+    IntegrationAction.ISSUE_CERTIFICATE: ServiceKeyStep.issue,
+    IntegrationAction.STORE_CERTIFICATE: ServiceKeyStep.store,
+}
 
 
 def _service_key(key: Key) -> ServiceKey:

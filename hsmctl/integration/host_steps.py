@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding
@@ -12,12 +11,18 @@ from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
-from hsmctl.integration.key_runners import store_certificates
+from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
 from hsmctl.integration.rules.file_parts import edits_since, file_changes
-from hsmctl.integration.rules.files import own_folders, parts_of
+from hsmctl.integration.rules.files import (
+    NO_FILE_REPLACED,
+    foreign_files,
+    foreign_finding,
+    own_folders,
+    own_parts,
+    parts_of,
+)
 from hsmctl.integration.rules.finding import bad, required
-from hsmctl.integration.rules.foreign_files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts
 from hsmctl.integration.rules.host_commands import HostCommand, key_store_commands, service_commands
 from hsmctl.integration.rules.integration import (
     BY_REFERENCE,
@@ -32,15 +37,12 @@ from hsmctl.integration.rules.integration import (
 from hsmctl.integration.rules.key_checks import handshake_finding
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
-from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange
+from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, RestartInputs
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys, planned_keys
 from hsmctl.integration.token_environment import redacted_values, stored_values, token_values
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser
-
-if TYPE_CHECKING:
-    from hsmctl.integration.io.shell_host import ServiceHost
 
 _START_SECONDS = 20.0
 _TOMCAT_START_SECONDS = 180.0
@@ -59,7 +61,7 @@ def handshake_findings(host: ServiceHost, integration: Integration) -> list[Find
 class ServiceHostStep:
     """One step on a connected host."""
 
-    services: Connection
+    connection: Connection
     host: ServiceHost
     change: IntegrationChange
     step: Step
@@ -90,18 +92,18 @@ class ServiceHostStep:
         """Give the service's user its own copy of the lab's keys."""
         one = self.change.integration
         user = CloneUser(owner=one.user, cluster_id=one.cluster_id, pin=self._keys().pin)
-        self.services.use(LabRunner).clone_for(one.name, one.lab_folder, user)
+        self.connection.use(LabRunner).clone_for(one.name, one.lab_folder, user)
 
     def write(self) -> None:
         """Write the files. Those of others are read again first, so that changes since the plan stay."""
         change, after, files = self.change, self.change.after, self.host.files
         one, parts, installed = change.integration, parts_of(None), self._installed()
         if after:
-            hsm, values = self._keys(), token_values(self.services, self.host, after)
+            hsm, values = self._keys(), token_values(self.connection, self.host, after)
             check_text(after, values)
             references = hsm.references(after.keys) if after.library in BY_REFERENCE else None
             parts = parts_of(after, hsm.pin, values, references)
-        present = files.read(change.paths)
+        present = files.read(change.paths, dangling=True)
         required(NO_FILE_REPLACED, [foreign_finding(one, foreign_files(one, parts, installed, present))]).check()
         self._check_sites(installed)
         files.write(file_changes(one.name, own_parts(change.before, present), parts, present))
@@ -114,11 +116,11 @@ class ServiceHostStep:
     def restart(self) -> None:
         """Restart, reload or stop the service."""
         self._check_sites(self.change.after)
-        self._run(service_commands(self.change.integration, self.step.inputs["verb"]))
+        self._run(service_commands(self.change.integration, RestartInputs.of(self.step.inputs).verb))
 
     def check(self) -> None:
         """Wait until the server uses each key."""
-        one, clock = self.change.integration, self.services.clock
+        one, clock = self.change.integration, self.connection.clock
         deadline = clock.monotonic() + (_TOMCAT_START_SECONDS if one.product is Product.TOMCAT else _START_SECONDS)
         while failed := [each.says for each in handshake_findings(self.host, one) if each.fix]:
             if clock.monotonic() >= deadline:
@@ -128,7 +130,7 @@ class ServiceHostStep:
     def finish(self) -> None:
         """Delete the copies, and note which keys are in use."""
         self._discard(self.change.after)
-        self.services.journal.append(
+        self.connection.journal.append(
             REMOVED if self.change.removes else APPLIED, journal_fields(self.change.integration)
         )
 
@@ -154,9 +156,8 @@ class ServiceHostStep:
     def _may_have_written(self) -> bool:
         """The record is written first, so no file has changed while the host has the earlier one."""
         change = self.change
-        early = (
-            self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES) and not change.removes
-        )
+        before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
+        early = before_test and not change.removes
         repairs = change.before and record_of(change.before) == record_of(change.integration)
         return not early or self._installed() != change.before or bool(repairs)
 
@@ -198,7 +199,7 @@ class ServiceHostStep:
         before, after = self.change.before, self.change.after
         if before and after and before.library is HsmLibrary.SUNPKCS11:
             for key in (old for old in before.keys if any(old.identity == new.identity for new in after.keys)):
-                store_certificates(self._keys(), key)
+                self._keys().store_certificates(key)
 
     def _discard(self, stays: Integration | None) -> None:
         one = self.change.integration
@@ -209,10 +210,10 @@ class ServiceHostStep:
 
     def _keys(self) -> ServiceKeys:
         """The keys, after a login, so that no wrong password reaches the host."""
-        return planned_keys(self.services, self.change)
+        return planned_keys(self.connection, self.change)
 
     def _run(self, commands: Iterable[HostCommand]) -> None:
-        with redacted_values(self.services, self.host, self.change.integration):
+        with redacted_values(self.connection, self.host, self.change.integration):
             for command in commands:
                 self.host.run(command)
 
