@@ -43,12 +43,7 @@ SECONDS = 60.0
 
 
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
-    """The HSMs of a cluster of the lab, or one token of the context.
-
-    Raises:
-        Conflict: nothing matches.
-        UsageError: several tokens do.
-    """
+    """The HSMs of a cluster of the lab, or one token of the context."""
     if connection.in_lab and not token:
         if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
@@ -73,11 +68,7 @@ def open_keys(connection: Connection, integration: Integration, password_file: s
 
 
 def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
-    """The keys of a step, after a login: a resumed operation reads the context and the password anew.
-
-    Raises:
-        Denied: the token's name now stands for another token, or the password is refused.
-    """
+    """The keys of a step, after a login: a resumed operation reads the context and the password anew."""
     one = change.integration
     hsm = open_keys(connection, one, change.password_file)
     facts = hsm.describe_token()

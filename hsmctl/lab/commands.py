@@ -173,11 +173,7 @@ def clone_for(lab: LabFolder, name: str, out: str | None, user: Mapping[str, str
 
 
 def stop(lab: LabFolder) -> None:
-    """Stop every process of the lab and keep its state; a lab that is not running is no error.
-
-    Raises:
-        Unreachable: a process does not end.
-    """
+    """Stop every process of the lab and keep its state; a lab that is not running is no error."""
     if not lab.path.exists():
         return
     if running := find(lab):
@@ -273,11 +269,7 @@ def _faults(lab: LabFolder) -> list[dict[str, Any]]:
 
 
 def _supervisor(lab: LabFolder) -> SupervisorClient:
-    """The client of the running supervisor.
-
-    Raises:
-        Conflict: the lab is not running.
-    """
+    """The client of the running supervisor."""
     running = find(lab)
     if running is None:
         raise Conflict("the lab is not running", "this command needs its HSMs", "hsmctl lab up")

@@ -43,11 +43,7 @@ class Options:
     """Connection between the client host and the HSMs."""
 
     def check(self) -> None:
-        """Check the options.
-
-        Raises:
-            UsageError: a number is out of range, or the network is unknown.
-        """
+        """Check the options."""
         for name, value, most in (("hsms", self.hsms, MAX_HSMS), ("zones", self.zones, MAX_ZONES)):
             if not 1 <= value <= most:
                 raise UsageError(f"{name} {value} is not allowed", f"a lab has 1 to {most}", f"use 1 to {most}")
@@ -88,11 +84,7 @@ class LabConfiguration:
         return {f"{REGION}{letter}": IPv4Network(f"127.{self.network}.{i}.0/24") for i, letter in enumerate(_ZONES, 1)}
 
     def check(self, options: Options) -> None:
-        """Check that the lab was created with these options.
-
-        Raises:
-            Conflict: it was created with others.
-        """
+        """Check that the lab was created with these options."""
         other = [name for name, value in asdict(options).items() if value != getattr(self.options, name)]
         if other:
             made = ", ".join(f"{name} {getattr(self.options, name)}" for name in other)
@@ -100,11 +92,7 @@ class LabConfiguration:
 
     @classmethod
     def read(cls, lab: LabFolder) -> Self | None:
-        """Read the configuration from the lab's folder; None if there is no lab.
-
-        Raises:
-            Conflict: another version of hsmctl created the lab.
-        """
+        """Read the configuration from the lab's folder; None if there is no lab."""
         if not lab.configuration.exists():
             return None
         loaded = json.loads(lab.configuration.read_text())
@@ -129,11 +117,7 @@ class LabConfiguration:
 
 
 def create_configuration(options: Options) -> tuple[LabConfiguration, socket.socket]:
-    """Create the configuration of a new lab and reserve a free network; closing the socket releases it.
-
-    Raises:
-        Conflict: no network is free.
-    """
+    """Create the configuration of a new lab and reserve a free network; closing the socket releases it."""
     # A stopped lab does not hold its network. The clock keeps apart the labs that are created within a few minutes.
     start = int(time.time()) % len(_NETWORKS)
     for network in (*_NETWORKS[start:], *_NETWORKS[:start]):
@@ -143,11 +127,7 @@ def create_configuration(options: Options) -> tuple[LabConfiguration, socket.soc
 
 
 def reserve_network(configuration: LabConfiguration) -> socket.socket:
-    """Reserve the network of an existing lab; closing the socket releases it.
-
-    Raises:
-        Conflict: another lab uses it.
-    """
+    """Reserve the network of an existing lab; closing the socket releases it."""
     held = _reserve(configuration.network)
     if held is None:
         what = f"network 127.{configuration.network}.0.0/16 is in use"

@@ -88,11 +88,7 @@ class DrillRemoval(Service):
         return ", ".join(f"deleting {backup.backup_id}" for backup in own)
 
     def _checked(self, inputs: DrillInputs, cluster_id: str) -> Cluster | None:
-        """The cluster, None if it is deleted.
-
-        Raises:
-            Conflict: it is not this drill's, or it is on hold.
-        """
+        """The cluster, None if it is deleted."""
         cluster = next((c for c in self.plane.clusters([cluster_id]) if c.state is not ClusterState.DELETED), None)
         if cluster is None or cluster.state is ClusterState.DELETE_IN_PROGRESS:
             return cluster

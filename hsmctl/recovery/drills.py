@@ -78,11 +78,7 @@ class Drills(Service):
     """Plans drills in one region, and runs their steps."""
 
     def newest(self, cluster_id: str) -> Backup:
-        """The newest READY backup of a cluster, or the newest copy of one in this region.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """The newest READY backup of a cluster, or the newest copy of one in this region."""
         plane = self.plane
         for backup in ready_backups(plane.backups(), cluster_id):
             return backup
@@ -116,11 +112,7 @@ class Drills(Service):
         )
 
     def plan_clean(self, cluster_id: str | None) -> Plan:
-        """Delete this temporary cluster, or the only one, and its backups.
-
-        Raises:
-            Conflict: there is no such cluster, or its drill can be resumed.
-        """
+        """Delete this temporary cluster, or the only one, and its backups."""
         left = self._leftover(cluster_id)
         if left.resume:
             raise Conflict(left.cluster_id, "its drill is still open", left.resume)
@@ -223,11 +215,7 @@ class Drills(Service):
         return Playbook({action: _on_temporary(runner) for action, runner in runners.items()})
 
     def result(self, step: Step) -> DrillResult:
-        """The recorded result of the drill with this step.
-
-        Raises:
-            OperationFailed: the journal has lost it.
-        """
+        """The recorded result of the drill with this step."""
         found = self._result_of(step)
         if found is None:
             raise OperationFailed("no result of the drill", "its record in the journal is damaged", "hsmctl doctor")

@@ -72,11 +72,7 @@ class Manifests(Service):
         return found
 
     def nearest(self, cluster_id: str, backup_at: datetime) -> Path:
-        """The last manifest before a backup, else the first after it.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """The last manifest before a backup, else the first after it."""
         kept = self.kept(cluster_id)
         if not kept:
             hint = f"hsmctl recovery manifest {cluster_id} --sign KEY, or give --manifest FILE"
@@ -127,11 +123,7 @@ def _unhealthy(report: CoverageReport) -> str:
 
 
 def crypto_user(connection: Connection) -> Login:
-    """The crypto user.
-
-    Raises:
-        Conflict: the context has none.
-    """
+    """The crypto user."""
     if (login := connection.checking_login()) is None:
         raise Conflict("no crypto user", "only a crypto user can list keys", "set user and password in the context")
     return login

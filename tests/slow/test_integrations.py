@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import socket
 import time
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -140,11 +141,18 @@ def provoke(what: str, command: str, check: str, words: str) -> None:
 def test_a_server_that_fails_is_rolled_back(init: str) -> None:
     require(*PACKAGES["nginx"])
     shell("service nginx start")
-    for what, options in (("fails its test", "--upstream no.invalid:80"), ("cannot start", "--listen 127.0.0.1:8000")):
-        bare = files()
-        hsmctl(f"integration apply web --product nginx {SITE} {options}", [5])
-        assert files() == bare, what
-        assert succeeds("curl -sf 127.0.0.1"), what
+    with socket.socket() as taken:
+        # Nothing listens there, so neither the plan nor `nginx -t` objects, but NGINX cannot bind it.
+        taken.bind(("127.0.0.1", 8444))
+        for what, options, words in (
+            ("fails its test", "--upstream no.invalid:80", "nginx -t failed"),
+            ("cannot start", "--listen 127.0.0.1:8444", "restart failed" if init == "sysv" else "restart nginx failed"),
+        ):
+            bare = files()
+            ended = hsmctl(f"integration apply web --product nginx {SITE} {options}", [5], words)
+            assert "the earlier files are back" in ended.text, what
+            assert files() == bare, what
+            assert succeeds("curl -sf 127.0.0.1"), what
     shell("service nginx stop")
 
 

@@ -86,6 +86,18 @@ def file_changes(
     return {path: change for path, change in changes.items() if not _is_there(change, present.get(path))}
 
 
+def differences(changes: FileChanges, shown: Sequence[FilePart], present: Mapping[str, HostFile]) -> dict[str, str]:
+    """A text for each changed file; `shown` are the parts with dots instead of the PIN.
+
+    Neither secrets nor unchanged lines, which may hold secrets of others, are shown.
+    """
+    own = {part.path: part for part in shown if isinstance(part, OwnFile)}
+    return {
+        path: "\n".join(_lines(own.get(path, change), present.get(path, HostFile()).content))
+        for path, change in changes.items()
+    }
+
+
 def edits_since(
     name: str,
     new: Sequence[FilePart],
@@ -168,18 +180,6 @@ def _marks(name: str, path: str) -> tuple[str, str]:
 
 def _disabled(name: str) -> str:
     return f"# hsmctl integration {name}: disabled: "
-
-
-def differences(changes: FileChanges, shown: Sequence[FilePart], present: Mapping[str, HostFile]) -> dict[str, str]:
-    """A text for each changed file; `shown` are the parts with dots instead of the PIN.
-
-    Neither secrets nor unchanged lines, which may hold secrets of others, are shown.
-    """
-    own = {part.path: part for part in shown if isinstance(part, OwnFile)}
-    return {
-        path: "\n".join(_lines(own.get(path, change), present.get(path, HostFile()).content))
-        for path, change in changes.items()
-    }
 
 
 def _lines(change: OwnFile | EditedFile | None, old: str) -> list[str]:

@@ -23,6 +23,7 @@ from hsmctl.integration.rules.plain_text import assignment
 from hsmctl.integration.rules.web_servers import server_parts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
+NO_FILE_REPLACED = "only files of hsmctl are replaced"
 HIDDEN = "•••"
 """Stands for a secret in files that are only shown."""
 _JAVA = (Product.TOMCAT, Product.JAVA)
@@ -62,6 +63,31 @@ def own_folders(integration: Integration) -> list[str]:
     """The folders that hsmctl may have created, innermost first. They are removed when they are empty."""
     folders = [integration.path(), FOLDER, str(PurePosixPath(FOLDER).parent), LAB_TOKENS, _drop_ins(integration)]
     return [*folders, *oracle.FOLDERS] if integration.product is Product.ORACLE else folders
+
+
+def foreign_files(
+    one: Integration, parts: Sequence[FilePart], installed: Integration | None, present: Mapping[str, HostFile]
+) -> list[str]:
+    """The paths of these parts at which the host has a file that hsmctl did not write, or a link to nothing."""
+    recorded = set(paths_of(installed))
+    if installed is None and one.path("environment") in present.get(one.path("run"), HostFile()).content:
+        # Only the record was deleted, which is the fix for a damaged one.
+        recorded = {path for path in present if path.startswith(f"{one.path()}/")}
+    there = (part for part in parts if part.path in present)
+    return [part.path for part in there if not _may_change(part, present[part.path], recorded=part.path in recorded)]
+
+
+def own_parts(one: Integration | None, present: Mapping[str, HostFile]) -> list[FilePart]:
+    """The parts of an installed integration, except files that somebody has replaced with their own."""
+    foreign = foreign_files(one, parts_of(one), one, present) if one else []
+    return [part for part in parts_of(one) if part.path not in foreign]
+
+
+def foreign_finding(one: Integration, paths: Sequence[str]) -> Finding:
+    """Whether the integration can be written without replacing one of these files."""
+    if not paths:
+        return ok("other files", "no file of somebody else is in the way")
+    return bad("other files", f"hsmctl did not write {', '.join(paths)}", f"rename or move that on {one.host}")
 
 
 def _variables(integration: Integration, pin: str) -> Mapping[str, str]:
@@ -118,34 +144,6 @@ def _drop_ins(integration: Integration) -> str:
 
 def _sourcing(integration: Integration) -> str:
     return f"set -a; . {integration.path('environment')}; set +a"
-
-
-NO_FILE_REPLACED = "only files of hsmctl are replaced"
-
-
-def foreign_files(
-    one: Integration, parts: Sequence[FilePart], installed: Integration | None, present: Mapping[str, HostFile]
-) -> list[str]:
-    """The paths of these parts at which the host has a file that hsmctl did not write, or a link to nothing."""
-    recorded = set(paths_of(installed))
-    if installed is None and one.path("environment") in present.get(one.path("run"), HostFile()).content:
-        # Only the record was deleted, which is the fix for a damaged one.
-        recorded = {path for path in present if path.startswith(f"{one.path()}/")}
-    there = (part for part in parts if part.path in present)
-    return [part.path for part in there if not _may_change(part, present[part.path], recorded=part.path in recorded)]
-
-
-def own_parts(one: Integration | None, present: Mapping[str, HostFile]) -> list[FilePart]:
-    """The parts of an installed integration, except files that somebody has replaced with their own."""
-    foreign = foreign_files(one, parts_of(one), one, present) if one else []
-    return [part for part in parts_of(one) if part.path not in foreign]
-
-
-def foreign_finding(one: Integration, paths: Sequence[str]) -> Finding:
-    """Whether the integration can be written without replacing one of these files."""
-    if not paths:
-        return ok("other files", "no file of somebody else is in the way")
-    return bad("other files", f"hsmctl did not write {', '.join(paths)}", f"rename or move that on {one.host}")
 
 
 def _may_change(part: FilePart, file: HostFile, *, recorded: bool) -> bool:

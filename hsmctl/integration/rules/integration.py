@@ -168,11 +168,7 @@ def record_of(integration: Integration) -> str:
 
 
 def parse_record(text: str, where: str = "the plan") -> Integration:
-    """Read a record; members of later versions are ignored.
-
-    Raises:
-        Conflict: it is damaged, or has a later format.
-    """
+    """Read a record; members of later versions are ignored."""
     try:
         raw = json.loads(text)
         if raw["format"] != _FORMAT:

@@ -71,12 +71,7 @@ NEEDS: Mapping[HsmLibrary, LibraryNeeds] = {
 def choose_library(
     integration: Integration, wanted: HsmLibrary | None, software: HostSoftware, hsm_type: str
 ) -> HsmLibrary:
-    """The wanted library, or the first that the host allows: one of AWS for CloudHSM, else one for PKCS#11.
-
-    Raises:
-        UsageError: the wanted library is not for this product or token.
-        Conflict: the host allows none; the error says why for each.
-    """
+    """The wanted library, or the first that the host allows: one of AWS for CloudHSM, else one for PKCS#11."""
     product = integration.product
     fitting = [each for each, needs in NEEDS.items() if product in needs.products]
     fitting = [each for each in fitting if NEEDS[each].from_aws == integration.on_cloudhsm] or fitting

@@ -1,4 +1,4 @@
-"""What listens on the ports of a server, as its configuration says; HAProxy and Tomcat cannot share a port."""
+"""What listens on the ports of a server, as its configuration says, and how HAProxy and Tomcat say it."""
 
 from __future__ import annotations
 
@@ -15,6 +15,9 @@ ANY, ANY6 = "0.0.0.0", "::"  # noqa: S104 - nothing listens here
 EVERY_PORT = range(65_536)
 MAX_DEPTH = 20
 """Of files that include each other."""
+_NOT_TCP = re.compile(r"/|(unix|abnsz?|fd|sockpair|uxst|uxdg|udp[46]?|quic[46]|dgram\+\w+)@")
+_SETENV = re.compile(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""", re.MULTILINE)
+_ELEMENT = re.compile(r"""<(Server|Connector)\b((?:"[^"]*"|'[^']*'|[^>"'])*)>""")
 ReadFiles = Callable[[str], Mapping[str, str]]
 """The text of each file that a path with wildcards matches, in the order in which servers read them."""
 
@@ -97,11 +100,6 @@ def unreadable(file: str, why: str) -> Conflict:
 def line_at(text: str, place: int) -> int:
     """The number of the line with this character."""
     return text.count("\n", 0, place) + 1
-
-
-_NOT_TCP = re.compile(r"/|(unix|abnsz?|fd|sockpair|uxst|uxdg|udp[46]?|quic[46]|dgram\+\w+)@")
-_SETENV = re.compile(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""", re.MULTILINE)
-_ELEMENT = re.compile(r"""<(Server|Connector)\b((?:"[^"]*"|'[^']*'|[^>"'])*)>""")
 
 
 def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[Listener]:

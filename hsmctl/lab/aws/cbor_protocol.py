@@ -42,11 +42,7 @@ class CborProtocol:
         self._models: dict[str, JsonModel] = {}
 
     def request(self, call: Call) -> Call:
-        """The request in JSON 1.1.
-
-        Raises:
-            AwsError: path or body are not valid.
-        """
+        """The request in JSON 1.1."""
         path = _PATH.fullmatch(call.path)
         if path is None:
             raise AwsError("UnknownOperationException", f"No operation has the path {call.path}", 404)

@@ -115,11 +115,7 @@ class CloudHsm:
         return self._model.answer(operation, result)
 
     def activate(self, cluster_id: str) -> None:
-        """Change an INITIALIZED cluster to ACTIVE and create its first backup.
-
-        Raises:
-            Conflict: the cluster does not exist or is not INITIALIZED.
-        """
+        """Change an INITIALIZED cluster to ACTIVE and create its first backup."""
         try:
             self._run(activate_cluster, self._vpc.region, {"ClusterId": cluster_id})
         except AwsError as error:

@@ -43,11 +43,7 @@ def tag_list(tags: Mapping[str, str]) -> list[Mapping[str, str]]:
 
 
 def checked_tags(given: Sequence[Mapping[str, str]]) -> dict[str, str]:
-    """Check the tags of a request.
-
-    Raises:
-        AwsError: a key occurs twice or is reserved.
-    """
+    """Check the tags of a request."""
     tags = {tag["Key"]: tag["Value"] for tag in given}
     if len(tags) < len(given):
         raise AwsError("CloudHsmTagException", "A tag key occurs more than once.")

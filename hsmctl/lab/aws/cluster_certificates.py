@@ -72,9 +72,6 @@ def check_signed_certificate(csr: str, signed: str, anchor: str, moment: datetim
 
     Rules (user guide, initialize-cluster): it has the key of the CSR and is signed by the first certificate of the
     trust anchor, a chain of at most four certificates and 16 KiB that ends in a self-signed root.
-
-    Raises:
-        Conflict: it breaks a rule; the message names it.
     """
     certificate = _read("SignedCert", signed)[0]
     chain = _read("TrustAnchor", anchor)

@@ -155,11 +155,7 @@ _OTHER_NAMES: Mapping[str, str] = {
 
 
 def select_rows(rows: Sequence[Row], parse_request: DescribeRequest) -> list[Row]:
-    """The rows that have a requested id and match every filter.
-
-    Raises:
-        AwsError: a requested id does not exist.
-    """
+    """The rows that have a requested id and match every filter."""
     found = list(rows)
     for member, wanted in parse_request.ids.items():
         there = {row.get(member) for row in rows}

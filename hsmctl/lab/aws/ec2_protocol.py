@@ -53,11 +53,7 @@ class Ec2Model:
     """EC2's answers as botocore describes them."""
 
     def check_filters(self, operation: str, row: tuple[str, ...], asked: DescribeRequest) -> None:
-        """Check that every filter names a member of the rows, which are at the path `row` in the answer.
-
-        Raises:
-            AwsError: a filter is unknown.
-        """
+        """Check that every filter names a member of the rows, which are at the path `row` in the answer."""
         for name in asked.filters:
             known = any(self._has(self._output(operation), (*row, *path)) for path in member_paths(name))
             if not known and not name.startswith("tag"):

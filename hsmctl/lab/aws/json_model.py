@@ -46,22 +46,14 @@ class JsonModel:
         self._invalid = invalid
 
     def operation(self, call: Call) -> str:
-        """The operation that a request names.
-
-        Raises:
-            AwsError: the service does not have it.
-        """
+        """The operation that a request names."""
         prefix, _, name = call.headers.get("x-amz-target", "").partition(".")
         if prefix != self._document["metadata"]["targetPrefix"] or name not in self._document["operations"]:
             raise AwsError("UnknownOperationException", f"Unknown operation {name or '(none)'}")
         return name
 
     def request(self, operation: str, body: bytes) -> Members:
-        """Parse and check the input of an operation; members that are null are left out.
-
-        Raises:
-            AwsError: the input is not valid; the message is that of AWS.
-        """
+        """Parse and check the input of an operation; members that are null are left out."""
         shape = self._document["operations"][operation]["input"]["shape"]
         try:
             given = json.loads(body or b"{}")

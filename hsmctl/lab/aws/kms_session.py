@@ -24,7 +24,7 @@ _USES = {"secret-key": {"encrypt": "true", "decrypt": "true", "wrap": "false", "
 
 
 class ClusterSession:
-    """Implements KmsUserSession."""
+    """KMS, logged in to a cluster as kmsuser."""
 
     def __init__(self, anchor_file: Path, cluster: ClusterRecord, anchor: str, password: str) -> None:
         """Log in to every HSM that answers; the trust anchor is written to `anchor_file` for TLS."""

@@ -34,8 +34,7 @@ def finish_connecting(state: KmsState) -> None:
 def in_cluster(state: KmsState, store: Entry, work: Callable[[KmsUserSession], T]) -> T:
     """Work as kmsuser in the cluster of a connected key store; a lost session is opened again once.
 
-    Raises:
-        AwsError: it is not connected, or the work failed. The connection state stays, as in AWS.
+    If the work fails, the connection state stays, as in AWS.
     """
     if store["ConnectionState"] != "CONNECTED":
         raise AwsError("KMSInvalidStateException", f"{store['CustomKeyStoreId']} is not connected.")

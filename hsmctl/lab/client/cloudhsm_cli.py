@@ -181,11 +181,7 @@ class Tool:
 
 
 def _cluster_id(words: Sequence[str]) -> str:
-    """The cluster id in the arguments of `interactive`, or an empty string.
-
-    Raises:
-        UsageMessage: there are other arguments.
-    """
+    """The cluster id in the arguments of `interactive`, or an empty string."""
     if not words:
         return ""
     if len(words) == 2 and words[0] == "--cluster-id":

@@ -40,11 +40,7 @@ class ParsedCommand(NamedTuple):
 
 
 def parse(words: Sequence[str]) -> ParsedCommand:
-    """Parse the words of a command.
-
-    Raises:
-        UsageMessage: the command or its options are not valid.
-    """
+    """Parse the words of a command."""
     path = tuple(takewhile(lambda word: not word.startswith("-"), words))
     for length in range(len(path), 0, -1):
         if command := COMMANDS.get(path[:length]):
@@ -53,11 +49,7 @@ def parse(words: Sequence[str]) -> ParsedCommand:
 
 
 def help_for(words: Sequence[str]) -> str:
-    """The help text of a command, or the list of commands that begin with these words.
-
-    Raises:
-        UsageMessage: no command begins with them.
-    """
+    """The help text of a command, or the list of commands that begin with these words."""
     path = tuple(words)
     if command := COMMANDS.get(path):
         return command.help
@@ -79,11 +71,7 @@ _MORE = "\nFor more information, try '--help'."
 
 
 def _values(command: Command, words: Sequence[str]) -> Values:
-    """Parse the options of a command.
-
-    Raises:
-        UsageMessage: an option is unknown, missing, or has a value that is not allowed.
-    """
+    """Parse the options of a command."""
     known, rest = {option.name: option for option in command.options}, list(words)
     values: dict[str, str | list[str] | bool] = {}
     while rest:
@@ -138,11 +126,7 @@ def _check(command: Command, values: Values) -> None:
 
 
 def split(line: str) -> Iterator[str]:
-    """Split a line from the prompt into words.
-
-    Raises:
-        UsageMessage: a quotation mark is not closed.
-    """
+    """Split a line from the prompt into words."""
     import shlex
 
     try:

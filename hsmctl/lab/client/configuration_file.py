@@ -73,11 +73,7 @@ class ClusterEntry:
 
 
 def read(path: Path) -> dict[str, Any]:
-    """Read a configuration file.
-
-    Raises:
-        SetupError: it cannot be read, or is not valid.
-    """
+    """Read a configuration file."""
     try:
         document = json.loads(path.read_text())
     except (OSError, ValueError) as error:
@@ -98,11 +94,7 @@ def server_entries(addresses: Sequence[str]) -> list[dict[str, Any]]:
 
 
 def select_cluster(document: Mapping[str, Any], cluster_id: str) -> ClusterEntry:
-    """The cluster with this id or, without an id, the only configured cluster.
-
-    Raises:
-        SetupError: the id is unknown, or missing although several clusters are configured, or the entry is not valid.
-    """
+    """The cluster with this id or, without an id, the only configured cluster."""
     found = [each.get("cluster", {}) for each in document["clusters"]]
     if cluster_id:
         found = [each for each in found if each.get("cluster_id") == cluster_id]
@@ -131,11 +123,7 @@ def _cluster(entry: Mapping[str, Any]) -> ClusterEntry:
 
 
 def _referenced(entry: Mapping[str, Any], name: str) -> Path | None:
-    """The path of a file named in the configuration.
-
-    Raises:
-        SetupError: the file does not exist.
-    """
+    """The path of a file named in the configuration."""
     if name not in entry:
         return None
     path = Path(entry[name])

@@ -70,11 +70,7 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _apply(document: dict[str, Any], installation: Installation, asked: argparse.Namespace) -> None:
-    """Apply the options to the configuration.
-
-    Raises:
-        SetupError: the options do not fit the configuration.
-    """
+    """Apply the options to the configuration."""
     clusters: list[Entry] = document["clusters"]
     if asked.verb == "remove-cluster":
         document["clusters"] = [each for each in clusters if each["cluster"].get("cluster_id") != asked.cluster_id]
@@ -129,11 +125,7 @@ def _set_logging(logging: Entry, asked: argparse.Namespace) -> None:
 
 
 def _described(asked: argparse.Namespace) -> list[str]:
-    """The addresses of all HSMs of the cluster, from DescribeClusters.
-
-    Raises:
-        SetupError: AWS does not answer, or the cluster is unknown or has no HSM.
-    """
+    """The addresses of all HSMs of the cluster, from DescribeClusters."""
     import botocore.session
     from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 

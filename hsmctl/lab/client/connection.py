@@ -35,11 +35,7 @@ class HsmConnection:
     """The connection to one HSM."""
 
     def __init__(self, host: str, port: int, cluster: ClusterEntry, seconds: float) -> None:
-        """Connect.
-
-        Raises:
-            Disconnected: no answer in time, or the certificate is not issued by the customer CA.
-        """
+        """Connect."""
         self.host = host
         self._number = 0
         outer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -63,12 +59,7 @@ class HsmConnection:
         return answer
 
     def stream(self, op: str, **args: object) -> Iterator[dict[str, Any]]:
-        """Run an operation and yield the parts of its answer.
-
-        Raises:
-            Refusal: the HSM refuses.
-            Disconnected: the connection was lost.
-        """
+        """Run an operation and yield the parts of its answer."""
         self._number += 1
         request = {"id": self._number, "op": op, "args": args, "deadline_ms": int(_ANSWER_SECONDS * 1000)}
         try:

@@ -38,11 +38,7 @@ def available() -> bool:
 
 
 def check_available() -> None:
-    """Check that sshd is installed.
-
-    Raises:
-        Conflict: it is not.
-    """
+    """Check that sshd is installed."""
     if not available():
         raise Conflict("no client host", f"{_SSHD} is not installed", "apt-get install openssh-server")
 

@@ -131,11 +131,7 @@ class ClusterConnections:
         return groups
 
     def stream_from(self, line: HsmClient, op: str, **args: object) -> Iterator[dict[str, Any]]:
-        """Run an operation on one HSM and yield the parts of its answer.
-
-        Raises:
-            CommandError: it refuses, or is disconnected.
-        """
+        """Run an operation on one HSM and yield the parts of its answer."""
         try:
             yield from line.stream(op, **args)
         except Refusal as refusal:

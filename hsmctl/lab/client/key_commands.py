@@ -143,11 +143,7 @@ def collect_keys(
 
 
 def only_key(found: Found) -> tuple[str, Said]:
-    """The only key in a result.
-
-    Raises:
-        CommandError: the result has no key, or more than one.
-    """
+    """The only key in a result."""
     if len(found) != 1:
         what = f"Key selection criteria matched {len(found)} keys"
         raise CommandError(f"{what}. Refine selection criteria to select a single key.")
@@ -163,11 +159,7 @@ def key_entry(reference: str, said: Said, of: int, *, full: bool) -> dict[str, o
 
 
 def check_availability(session: ToolSession, cluster: ClusterConnections, said: Said | None = None) -> None:
-    """Check that a key is available on at least two HSMs, unless the client is configured without this check.
-
-    Raises:
-        CommandError: it is not; raised after the client's waiting time.
-    """
+    """Check that a key is available on at least two HSMs, unless the client is configured without this check."""
     there = len(cluster.hsms) if said is None else min(len(said), len(cluster.hsms))
     login_of = session.login_of(cluster)
     admin = login_of is not None and login_of.role == "admin"

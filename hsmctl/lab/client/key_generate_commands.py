@@ -95,11 +95,7 @@ def create_keys(
 
 
 def attributes(pairs: Iterable[str]) -> dict[str, str]:
-    """Parse attributes given as name=value.
-
-    Raises:
-        CommandError: one has another form, or cannot be set here.
-    """
+    """Parse attributes given as name=value."""
     given: dict[str, str] = {}
     for pair in pairs:
         name, equals, value = pair.partition("=")
@@ -157,11 +153,7 @@ def _connect(session: ToolSession, asked: ParsedCommand) -> ClusterConnections:
 
 
 def _public_key(pem: bytes, kind: str) -> dict[str, object]:
-    """The request for an existing public key.
-
-    Raises:
-        CommandError: the PEM file has no key of this type.
-    """
+    """The request for an existing public key."""
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
 

@@ -89,11 +89,7 @@ def _reference(listed: list[dict[str, Any]], certificate: str) -> int:
 
 
 def _certificate(pem: bytes) -> str:
-    """Check a PEM certificate or chain and return it without surrounding text.
-
-    Raises:
-        CommandError: it is not valid, or CloudHSM does not support its keys.
-    """
+    """Check a PEM certificate or chain and return it without surrounding text."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.serialization import Encoding

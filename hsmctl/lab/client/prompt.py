@@ -36,11 +36,7 @@ class Prompt:
             return self._ask(question)
 
     def new_password(self) -> str:
-        """Ask for a new password, twice.
-
-        Raises:
-            CommandError: the two differ, or standard input is closed.
-        """
+        """Ask for a new password, twice."""
         first, second = self.password(), self.password("Confirm password:")
         if first != second:
             raise CommandError("Passwords do not match")

@@ -20,11 +20,7 @@ _CONTEXT = 0xA0
 
 
 def reference_pem(public: bytes, reference: str) -> bytes:
-    """The file for a key pair, from its public key in PEM and its key-reference.
-
-    Raises:
-        CommandError: keys of this type have another kind of file.
-    """
+    """The file for a key pair, from its public key in PEM and its key-reference."""
     key, number = load_pem_public_key(public), int(reference, 16)
     if isinstance(key, RSAPublicKey):
         numbers = key.public_numbers()

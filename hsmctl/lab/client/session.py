@@ -88,11 +88,7 @@ class ToolSession:
         return cluster
 
     def log_in(self, cluster: ClusterConnections, login_of: ToolCredentials) -> None:
-        """Log in to a cluster.
-
-        Raises:
-            CommandError: a user is already logged in, or the login is refused.
-        """
+        """Log in to a cluster."""
         if self.login_of(cluster):
             raise CommandError("A user is already logged in. Please logout first")
         cluster.login(login_of)
@@ -130,11 +126,7 @@ class ToolSession:
         return {"approval": approval}
 
     def read_json(self, path: str) -> dict[str, Any]:
-        """Read a JSON object from a file.
-
-        Raises:
-            CommandError: the file cannot be read, or has other contents.
-        """
+        """Read a JSON object from a file."""
         try:
             found = json.loads(self.read_file(path))
         except ValueError as error:
@@ -144,22 +136,14 @@ class ToolSession:
         return found
 
     def read_file(self, path: str) -> bytes:
-        """Read a file.
-
-        Raises:
-            CommandError: it cannot be read.
-        """
+        """Read a file."""
         try:
             return Path(path).read_bytes()
         except OSError as error:
             raise CommandError(f"Failed to read file {path}: {error.strerror}") from error
 
     def write_file(self, path: str, data: bytes) -> None:
-        """Write a file.
-
-        Raises:
-            CommandError: it cannot be written.
-        """
+        """Write a file."""
         try:
             Path(path).write_bytes(data)
         except OSError as error:

@@ -33,11 +33,7 @@ class CertificateFaults:
     """Makes an HSM reload its certificates."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Create the false certificate and its key (PEM).
-
-        Raises:
-            Conflict: the HSM has no certificate yet, or the lab does not have the key of the customer CA.
-        """
+        """Create the false certificate and its key (PEM)."""
         folder = self.lab.node(str(fault.hsm))
         if not folder.certificate.exists():
             raise Conflict(f"{fault.hsm} has no certificate", "its cluster is not initialized", "hsmctl lab up")

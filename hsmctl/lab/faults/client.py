@@ -37,11 +37,7 @@ class ClientFaults:
     """The address of an HSM."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the changes of the client's files.
-
-        Raises:
-            Conflict: the client is not configured, or the fault would change nothing.
-        """
+        """Determine the changes of the client's files."""
         files = self._outdated(fault.hsm) if fault.name == "client-stale" else self._other_ca()
         if all(before == after for before, after in files.values()):
             raise Conflict(f"cannot inject {fault.name}", "it would change nothing", "choose another fault")

@@ -35,11 +35,7 @@ class AwsFaults:
         self._sleep = sleep
 
     def before(self, service: str, operation: str, region: str) -> None:
-        """Check the active faults before a request, and delay it if one says so.
-
-        Raises:
-            AwsError: a fault makes the request fail.
-        """
+        """Check the active faults before a request, and delay it if one says so."""
         for fault in self._active.family(Family.CLOUD):
             match fault.name:
                 case "cloud-slow":

@@ -14,7 +14,7 @@ from hsmctl.lab.hsm.replication import ObjectChange, ObjectChangeKind
 
 @dataclass(frozen=True, slots=True)
 class Effects:
-    """Effects of the active faults; implements hsm.replication.Interference."""
+    """Effects of the active faults on HSMs and their replication."""
 
     lab: LabFolder
     active: ActiveFaults

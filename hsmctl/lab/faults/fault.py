@@ -194,11 +194,7 @@ def new_fault(
     region: str | None = None,
     seconds: float | None = None,
 ) -> Fault:
-    """Check the parameters of a requested fault.
-
-    Raises:
-        UsageError: the fault is unknown, or its parameters are wrong.
-    """
+    """Check the parameters of a requested fault."""
     if name not in KINDS:
         raise UsageError(f"unknown fault {name}", "no fault has this name", "hsmctl lab fault list")
     kind = KINDS[name]
@@ -239,11 +235,7 @@ class ActiveFaults:
         return tuple(fault for fault in self._faults if fault.kind.family is family)
 
     def get(self, fault_id: str) -> Fault:
-        """The active fault with this id.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """The active fault with this id."""
         for fault in self._faults:
             if fault.fault_id == fault_id:
                 return fault

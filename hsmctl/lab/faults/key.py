@@ -36,11 +36,7 @@ _TRUE, _FALSE = b"\xff", b"\0"
 
 
 def edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Edit]:
-    """The changes that a fault makes to the objects of a key, by object name.
-
-    Raises:
-        Conflict: the fault cannot be applied to this type of key.
-    """
+    """The changes that a fault makes to the objects of a key, by object name."""
     found: dict[str, Edit] = {}
     if name in ("key-missing", "key-sole"):
         found = dict.fromkeys(objects)
@@ -81,11 +77,7 @@ class KeyFaults:
     """Runs the changes, so that no replication happens at the same time."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the changes by HSM and object file.
-
-        Raises:
-            Conflict: the HSM does not have the key, or the fault cannot be applied to it.
-        """
+        """Determine the changes by HSM and object file."""
         hsm, key = str(fault.hsm), str(fault.key)
         if not self._found(hsm, key)[0]:
             raise Conflict(f"no key {key} on {hsm}", "no object has this label", "hsmctl --lab key list")
@@ -137,11 +129,7 @@ class KeyFaults:
 
 
 def _put(token: Path, name: str, stored: StoredObject | None) -> None:
-    """Write an object to a token, or remove it if None.
-
-    Raises:
-        Unreachable: a frozen HSM has the token locked.
-    """
+    """Write an object to a token, or remove it if None."""
     try:
         if stored is None:
             remove_object(token, name)

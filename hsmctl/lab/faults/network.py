@@ -32,11 +32,7 @@ class NetFault:
 
 
 def check_possible(name: str, topology: Topology) -> None:
-    """Check that a fault is possible in a topology.
-
-    Raises:
-        Conflict: it is not.
-    """
+    """Check that a fault is possible in a topology."""
     codes = NET_FAULTS[name].codes
     if topology not in codes:
         others = " or ".join(codes)

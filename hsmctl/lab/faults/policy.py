@@ -30,11 +30,7 @@ class PolicyFaults:
     hsms: Callable[[], Sequence[str]]
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the policies of each HSM before and after the fault.
-
-        Raises:
-            Conflict: another fault already changes the policies of one HSM, or the fault would change nothing.
-        """
+        """Determine the policies of each HSM before and after the fault."""
         if not fault.kind.lasts:
             return fault
         hsms = [fault.hsm] if fault.hsm else list(self.hsms())

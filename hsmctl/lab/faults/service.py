@@ -78,11 +78,7 @@ class ServiceFaults:
 
 
 def _named(context: ServiceContext, request: Members) -> tuple[ClusterRecord, HsmRecord]:
-    """The HSM with this id, and its cluster.
-
-    Raises:
-        Conflict: it does not exist.
-    """
+    """The HSM with this id, and its cluster."""
     for cluster in context.region.clusters.values():
         if request["HsmId"] in cluster.hsms:
             return cluster, cluster.hsms[request["HsmId"]]

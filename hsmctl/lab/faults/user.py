@@ -31,11 +31,7 @@ class UserFaults:
     """The user that is affected if none is named."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the change, and the user without any faults.
-
-        Raises:
-            Conflict: the HSM does not have the user.
-        """
+        """Determine the change, and the user without any faults."""
         fault = replace(fault, user=(fault.user or self.default).lower())
         earlier = self._faults(fault)
         if earlier:

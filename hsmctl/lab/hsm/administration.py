@@ -9,7 +9,7 @@ import itertools
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.folder import NodeFolder
@@ -21,6 +21,9 @@ from hsmctl.lab.hsm.policy import Policies, ProtectedService
 from hsmctl.lab.hsm.quorum import Quorum, check_challenge
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers, User, UserRole, Verdict
+
+if TYPE_CHECKING:
+    from hsmctl.lab.hsm.connection import ClientConnection
 
 _BUSY_SECONDS = 10.0
 LOGIN_FAILED = "Login failed: the username, the role or the password is not right"
@@ -40,16 +43,6 @@ class ClientLogin:
     """Random challenges to sign, by the name of the user."""
 
 
-class OpenConnection(Protocol):
-    """The parts of a connection that the administration uses."""
-
-    client: ClientLogin
-
-    def reopen(self) -> None:
-        """Open the PKCS#11 session again after a restart of the module."""
-        ...
-
-
 class HsmProcess(Protocol):
     """The parts of an HSM's process that its administration and the operations of cloudhsm-cli use."""
 
@@ -66,7 +59,7 @@ class HsmProcess(Protocol):
         """The number of objects in a user's token."""
         ...
 
-    def add_token(self, user: str, connections: Iterable[OpenConnection]) -> None:
+    def add_token(self, user: str, connections: Iterable[ClientConnection]) -> None:
         """Create an empty token for a user and restart the PKCS#11 module."""
         ...
 
@@ -88,18 +81,18 @@ class Administration:
         self.restart_lock = RestartLock()
         self.on_policy_change: Callable[[], None] = lambda: None
         """Called after a policy change that affects TLS connections."""
-        self._connections: set[OpenConnection] = set()
+        self._connections: set[ClientConnection] = set()
         self._numbers = itertools.count(1)
 
     def new_client(self, *, mutual: bool) -> ClientLogin:
         """The login state of a new connection."""
         return ClientLogin(number=next(self._numbers), mutual=mutual)
 
-    def add_connection(self, connection: OpenConnection) -> None:
+    def add_connection(self, connection: ClientConnection) -> None:
         """Register an open connection."""
         self._connections.add(connection)
 
-    def remove_connection(self, connection: OpenConnection) -> None:
+    def remove_connection(self, connection: ClientConnection) -> None:
         """Remove a closed connection and its quorum tokens."""
         self._connections.discard(connection)
         self.quorum.forget(connection.client.number)
@@ -109,11 +102,7 @@ class Administration:
         return any(each.client.user == user for each in tuple(self._connections))
 
     def authenticate_client(self, client: ClientLogin, name: str, password: str, tokens: object = None) -> User:
-        """Authenticate a user, with the second factor if one is registered.
-
-        Raises:
-            Refused: unknown name, wrong password, wrong or missing second factor, or the user is locked.
-        """
+        """Authenticate a user, with the second factor if one is registered."""
         verdict = self.users.authenticate(name, password)
         user = self.users.get(name)
         role = user.role if user else UserRole.CRYPTO_USER
@@ -185,11 +174,7 @@ class Administration:
         self.node.send_event({"event": "key", "what": what, "names": names})
 
     def _create_token(self, user: str) -> None:
-        """Create the token of a crypto user, and reopen the module, which finds new tokens only then.
-
-        Raises:
-            Refused: another connection is busy for too long.
-        """
+        """Create the token of a crypto user, and reopen the module, which finds new tokens only then."""
         if user in self.node.record.tokens:
             return
         try:

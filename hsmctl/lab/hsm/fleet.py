@@ -39,7 +39,7 @@ _log = logging.getLogger(__name__)
 
 
 class Fleet:
-    """The HSM processes of one lab; implements aws.hsm_processes.HsmProcesses."""
+    """The HSM processes of one lab."""
 
     def __init__(self, lab: LabFolder, zones: Mapping[str, IPv4Network], effects: Effects, audit: AuditTrail) -> None:
         self._lab = lab
@@ -84,11 +84,7 @@ class Fleet:
             return tuple(self._hsms.values())
 
     def hsm(self, hsm_id: str) -> ManagedHsm:
-        """The HSM with this id.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """The HSM with this id."""
         if not (hsm := self._hsms.get(hsm_id)) or hsm.folder.removing.exists():
             raise Conflict(f"no HSM {hsm_id}", "the lab has none with this id", "hsmctl lab status")
         return hsm

@@ -24,11 +24,7 @@ Arguments = Mapping[str, Any]
 
 
 def use(key: StoredObject, payload: StoredObject | None, args: Arguments, token_key: bytes) -> bytes:
-    """Use a key for the action in `args`; returns its result.
-
-    Raises:
-        Refused: the key does not allow it, or it is not emulated.
-    """
+    """Use a key for the action in `args`; returns its result."""
     action = str(args["action"])
     if action == "public":
         return _public(key, token_key)
@@ -55,11 +51,7 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
 
 
 def _verify(key: StoredObject, _: StoredObject | None, args: Arguments, token_key: bytes) -> bytes:
-    """Verify a signature; the result is empty.
-
-    Raises:
-        Refused: the signature is wrong.
-    """
+    """Verify a signature; the result is empty."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature

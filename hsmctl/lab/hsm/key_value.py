@@ -237,11 +237,7 @@ def _curve(stored: StoredObject, token_key: bytes) -> ec.EllipticCurve:
 
 
 def _named_curve(parameters: bytes) -> ec.EllipticCurve:
-    """The curve of a key with these CKA_EC_PARAMS.
-
-    Raises:
-        Conflict: it is not an elliptic curve key, or the lab does not support its curve.
-    """
+    """The curve of a key with these CKA_EC_PARAMS."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
     name = _CURVES.get(parameters)

@@ -100,11 +100,7 @@ class Keyring:
                 yield key
 
     def find(self, reference: str, user: str | None) -> HsmKey:
-        """The visible key with this reference.
-
-        Raises:
-            Refused: there is none.
-        """
+        """The visible key with this reference."""
         for key in self.visible(user):
             if key.reference == reference:
                 return key
@@ -113,11 +109,7 @@ class Keyring:
         )
 
     def owned(self, reference: str, user: str) -> HsmKey:
-        """The key with this reference, if the user owns it.
-
-        Raises:
-            Refused: there is none, or another user owns it.
-        """
+        """The key with this reference, if the user owns it."""
         key = self.find(reference, user)
         if key.owner != user:
             raise Refused("", "Only the owner of the key can do this")
@@ -159,11 +151,7 @@ class Keyring:
             remove_object(self._tokens / user, key.name)
 
     def share(self, key: HsmKey, user: str) -> None:
-        """Share a key with a user, who gets a copy.
-
-        Raises:
-            Refused: the user owns the key.
-        """
+        """Share a key with a user, who gets a copy."""
         if user == key.owner:
             raise Refused("", "A key can not be shared with its owner")  # UNCONFIRMED wording
         mark = {_OWNER: Attribute(Kind.BYTES, key.owner.encode())}

@@ -21,11 +21,7 @@ from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind
 
 
 def check_size(wanted: Mapping[str, Any]) -> None:
-    """Check that CloudHSM supports the size of a new key (user guide, PKCS#11 key types).
-
-    Raises:
-        Refused: it does not support this type or size.
-    """
+    """Check that CloudHSM supports the size of a new key (user guide, PKCS#11 key types)."""
     kind, size = wanted.get("kind"), wanted.get("size")
     if kind == KeyKind.X25519:
         raise Refused("CKR_CURVE_NOT_SUPPORTED", "CloudHSM makes no X25519 keys")
@@ -34,11 +30,7 @@ def check_size(wanted: Mapping[str, Any]) -> None:
 
 
 def check_user_fits(users: HsmUsers, most: Limits) -> None:
-    """Check that the HSM can have one more user.
-
-    Raises:
-        Conflict: it has the maximum number.
-    """
+    """Check that the HSM can have one more user."""
     if len(users.all()) >= most.users:
         raise Conflict("cannot add a user", f"an HSM of this type holds {most.users} users", "delete one first")
 
@@ -63,11 +55,7 @@ class KeyLimits:
         self.check_room(int(not paired), int(paired))
 
     def check_room(self, single: int, pairs: int) -> None:
-        """Check that the HSM can store so many more single keys and key pairs.
-
-        Raises:
-            Refused: it cannot.
-        """
+        """Check that the HSM can store so many more single keys and key pairs."""
         files = [(token, name) for token in self._tokens.iterdir() for name in object_files(token)]
         if len(files) + single + 2 * pairs > self.most.keys:
             raise Refused("CKR_DEVICE_MEMORY", f"the HSM holds {self.most.keys} keys")

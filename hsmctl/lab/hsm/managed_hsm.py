@@ -83,11 +83,7 @@ class ManagedHsm:
             self.reported_state = None
 
     def start(self, on_event: Callable[[NodeProcess, Event], None]) -> None:
-        """Start the process and wait until it is ready.
-
-        Raises:
-            Unreachable: it did not start.
-        """
+        """Start the process and wait until it is ready."""
         self.process = NodeProcess(self.folder.path, on_event)
         if not self.process.wait_ready(_READY_SECONDS):
             self.stop()

@@ -77,11 +77,7 @@ class RestartLock:
 
     @contextmanager
     def exclusive(self, seconds: float) -> Iterator[None]:
-        """Hold the lock alone; waits at most `seconds` for the others.
-
-        Raises:
-            TimeoutError: another holder did not release it in time.
-        """
+        """Hold the lock alone; waits at most `seconds` for the others."""
         with self._change:
             self._change.wait_for(lambda: not self._exclusive)
             self._exclusive = True

@@ -9,12 +9,12 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from hsmctl.agent.inventory import Module, ModuleSession, Refused
 from hsmctl.lab.folder import NodeFolder, copy_administration
 from hsmctl.lab.folder_owner import lock_file
-from hsmctl.lab.hsm.administration import LOGIN_FAILED, Administration, ClientLogin, OpenConnection
+from hsmctl.lab.hsm.administration import LOGIN_FAILED, Administration, ClientLogin
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
 from hsmctl.lab.hsm.key_listing import KeyListing
 from hsmctl.lab.hsm.keyring import Keyring
@@ -26,6 +26,9 @@ from hsmctl.lab.hsm.softhsm import module_path, object_files, remove_object
 from hsmctl.lab.hsm.token_copy import copy_tokens
 from hsmctl.lab.hsm.user import HsmUsers, UserRole, Verdict
 from hsmctl.token.rules.hsm_limits import limits
+
+if TYPE_CHECKING:
+    from hsmctl.lab.hsm.connection import ClientConnection
 
 REPLICATION_SECONDS = 2.0
 """How long an answer waits until its changes are replicated to the other HSMs."""
@@ -89,9 +92,6 @@ class Node:
         """Authenticate a crypto user; returns the slot and internal PIN of its token.
 
         `tokens` are the signatures for the second factor.
-
-        Raises:
-            Refused: not a crypto user, wrong password or second factor, or the user is locked.
         """
         known = self.administration.authenticate_client(client, user, password, tokens)
         if known.role is not UserRole.CRYPTO_USER:
@@ -107,7 +107,7 @@ class Node:
         """The number of objects in a user's token."""
         return sum(1 for _ in object_files(self.folder.tokens / user)) if user in self.record.tokens else 0
 
-    def add_token(self, user: str, connections: Iterable[OpenConnection]) -> None:
+    def add_token(self, user: str, connections: Iterable[ClientConnection]) -> None:
         """Create an empty token for a user; no connection may be in the middle of a request.
 
         SoftHSM finds new tokens only at its start, so the module is restarted and all sessions are opened again.

@@ -83,11 +83,7 @@ class StoredObject:
 
 
 def parse(data: bytes) -> StoredObject:
-    """Parse an object file.
-
-    Raises:
-        IncompleteObject: the file is incomplete.
-    """
+    """Parse an object file."""
     try:
         attributes = _attributes(data)
     except (struct.error, IndexError):
@@ -114,9 +110,6 @@ def parse_complete(data: bytes) -> StoredObject:
     """Parse an object file and check that SoftHSM completed the object.
 
     SoftHSM writes the value of a key last, so a key without a value is incomplete.
-
-    Raises:
-        IncompleteObject: the file or the object is incomplete.
     """
     stored = parse(data)
     for attribute in _required(stored):

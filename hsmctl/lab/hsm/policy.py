@@ -71,21 +71,13 @@ class Policies:
         write_private(path, json.dumps(asdict(self), indent=1).encode())
 
     def with_value(self, service: str, value: int) -> Self:
-        """The policies with another quorum value.
-
-        Raises:
-            Refused: the service is unknown, or the value is out of range.
-        """
+        """The policies with another quorum value."""
         if service not in set(ProtectedService) or not OFF <= value <= MAX_QUORUM:
             raise Refused("", f"Quorum value {value} is not allowed for service {service}")
         return replace(self, quorum={**self.quorum, service: value})
 
     def with_anchor(self, anchor: PolicyAnchor) -> Self:
-        """The policies with one more trust anchor.
-
-        Raises:
-            Refused: the HSM already has it, has the maximum number, or the certificate is too long.
-        """
+        """The policies with one more trust anchor."""
         if any(each.certificate == anchor.certificate for each in self.anchors):
             raise Refused("installed", "Certificate error received from Hsm. Trust anchor is already installed in Hsm.")
         if len(self.anchors) >= MAX_ANCHORS:

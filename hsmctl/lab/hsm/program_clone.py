@@ -115,12 +115,7 @@ class ProgramClones:
         return [each.replica for each in clones if each.cluster_id == cluster_id and each.folder.tokens.exists()]
 
     def create_folder(self, name: str, out: str | None) -> NodeFolder:
-        """Create an empty folder for a new copy.
-
-        Raises:
-            UsageError: the name is not valid.
-            Conflict: the folder is not empty.
-        """
+        """Create an empty folder for a new copy."""
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", name):
             why = "1 to 32 letters, digits, dots, dashes and underscores are allowed"
             raise UsageError(f"clone name {name!r} is not allowed", why, "choose another name")

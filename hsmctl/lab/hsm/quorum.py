@@ -47,11 +47,7 @@ class Quorum:
         self._tokens: tuple[OpenToken, ...] = ()
 
     def open(self, user: str, service: str, client: int) -> bytes:
-        """Create a token and return its number.
-
-        Raises:
-            Refused: the quorum of the service is off, or the user has an open token for it. UNCONFIRMED wording.
-        """
+        """Create a token and return its number. UNCONFIRMED: the wording of the refusals."""
         if self._policies().quorum[service] <= OFF:
             raise Refused("", f"No quorum token can be generated while the quorum value of service {service} is {OFF}")
         if any((each.user, each.service) == (user, service) for each in self._valid()):
@@ -84,11 +80,7 @@ class Quorum:
         self._tokens = () if user is None else tuple(each for each in self._tokens if each.user != user)
 
     def approve(self, user: str, service: str, approval: Mapping[str, Any] | None, users: HsmUsers) -> bool:
-        """Check the approvals for an operation of a service; True if a token was used, False if none is needed.
-
-        Raises:
-            Refused: the approvals are missing, too few, for another token or too late.
-        """
+        """Check the approvals for an operation of a service; True if a token was used, False if none is needed."""
         needed = self._policies().quorum[service]
         if needed <= OFF:
             return False
@@ -136,11 +128,7 @@ def verify_signature(public_key: str, digest: bytes, signature: bytes) -> bool:
 
 
 def check_challenge(public_key: str | None, number: bytes | None, tokens: object) -> None:
-    """Check that the entries of a signed token file include this HSM's challenge, signed with this key.
-
-    Raises:
-        Refused: the challenge is missing, or its signature is wrong.
-    """
+    """Check that the entries of a signed token file include this HSM's challenge, signed with this key."""
     entries = tokens if isinstance(tokens, list) else []
     for entry in entries:
         if number and public_key and _decoded(entry.get("unsigned")) == number:

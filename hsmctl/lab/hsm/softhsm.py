@@ -44,11 +44,7 @@ _BUSY_SECONDS = 0.5
 
 
 def module_path() -> Path:
-    """The path of SoftHSM's PKCS#11 library, from HSMCTL_SOFTHSM or the usual folders.
-
-    Raises:
-        Conflict: it is not installed.
-    """
+    """The path of SoftHSM's PKCS#11 library, from HSMCTL_SOFTHSM or the usual folders."""
     named = os.environ.get("HSMCTL_SOFTHSM")
     usual = [f"{folder}/softhsm/libsofthsm2.so" for folder in _LIBRARIES]
     for path in map(Path, [named] if named else usual):

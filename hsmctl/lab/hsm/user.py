@@ -94,12 +94,7 @@ class HsmUsers:
             return self._store(User(name=name.lower(), role=role, verifier=_verifier(password)))
 
     def check_free(self, name: str) -> None:
-        """Check that a new user can have this name.
-
-        Raises:
-            UsageError: it is not 1 to 31 letters, digits and underscores.
-            Conflict: a user has this name.
-        """
+        """Check that a new user can have this name."""
         if not re.fullmatch(r"[A-Za-z0-9_]{1,31}", name):
             why = "1 to 31 letters, digits and underscores are allowed"
             raise UsageError(f"user name {name!r} is not allowed", why, "choose another name")
@@ -134,11 +129,7 @@ class HsmUsers:
             return Verdict.OK if right else Verdict.INCORRECT
 
     def named(self, name: str) -> User:
-        """The user with this name.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """The user with this name."""
         user = self.get(name)
         if user is None:
             raise Conflict(f"no user {name}", "the HSM has no user with this name", "user list")
@@ -209,11 +200,7 @@ _FACTORY = (User(name="admin", role=UserRole.UNACTIVATED), User(name="app_user",
 
 
 def _verifier(password: str) -> str:
-    """The verifier of a new password.
-
-    Raises:
-        UsageError: it is not 8 to 32 characters without a colon, which separates user and password in a PIN.
-    """
+    """The verifier of a new password."""
     if not 8 <= len(password) <= 32 or ":" in password:
         raise UsageError("password not allowed", "it must have 8 to 32 characters and no colon", "choose another one")
     return verifier(password)

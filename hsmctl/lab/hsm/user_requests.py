@@ -30,11 +30,7 @@ Operation = tuple[frozenset[UserRole], Handler]
 
 
 def run_operation(operation: Operation, hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Run one operation.
-
-    Raises:
-        Refused: the role is not allowed to run it, or the operation failed.
-    """
+    """Run one operation."""
     who, handler = operation
     if who and (client.role is None or client.role not in who):
         raise Refused("CKR_USER_NOT_LOGGED_IN", _WHO[who])
@@ -169,11 +165,7 @@ def _write_user(hsm: Administration, client: ClientLogin, args: Arguments) -> An
 
 
 def _named(hsm: Administration, args: Arguments) -> User:
-    """The user with this name and role.
-
-    Raises:
-        Refused: it does not exist, or is an internal user of the appliance.
-    """
+    """The user with this name and role."""
     user = hsm.users.get(str(args["username"]))
     if user is None or user.role != args["role"]:
         raise Refused("missing", "Specified user does not exist")
@@ -183,11 +175,7 @@ def _named(hsm: Administration, args: Arguments) -> User:
 
 
 def _changeable(hsm: Administration, client: ClientLogin, args: Arguments) -> User:
-    """The named user, if it may be changed: by itself, or by an admin while the user is not logged in.
-
-    Raises:
-        Refused: the change is not allowed.
-    """
+    """The named user, if it may be changed: by itself, or by an admin while the user is not logged in."""
     user = _named(hsm, args)
     if user.name == client.user:
         return user

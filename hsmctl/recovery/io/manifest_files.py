@@ -83,12 +83,7 @@ class SignedManifest:
 
 
 def read_manifest(file: Path, digest: str) -> Manifest:
-    """The manifest in a file whose signature was verified when it had this SHA-256.
-
-    Raises:
-        UsageError: the file cannot be read, or is no manifest.
-        Conflict: it has changed.
-    """
+    """The manifest in a file whose signature was verified when it had this SHA-256."""
     data = _read(file)
     if sha256(data).hexdigest() != digest:
         raise Conflict(str(file), "it was changed after its signature was verified", "use an unchanged copy")

@@ -60,11 +60,7 @@ class LossOutcome:
 
 
 def losses(cluster: Cluster, zone: str | None = None, hsm: str | None = None) -> tuple[Loss, ...]:
-    """The loss of this zone, given by name or last letter, or of this HSM; else of each zone in turn.
-
-    Raises:
-        Conflict: the cluster has no such zone or HSM.
-    """
+    """The loss of this zone, given by name or last letter, or of this HSM; else of each zone in turn."""
     if hsm is not None:
         return (Loss("hsm", find_hsm(cluster, hsm).hsm_id),)
     zones = cluster.hsms_by_zone()
