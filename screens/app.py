@@ -100,8 +100,8 @@ class HsmctlApp(App[None]):
         `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
         super().__init__()
-        self._memory = PreferencesFile(connection.settings.state_folder / "ui.json")
-        self.remembered = self._memory.load()
+        self._preferences_file = PreferencesFile(connection.settings.state_folder / "ui.json")
+        self.preferences = self._preferences_file.load()
         self.changed: Signal[FleetState] = Signal(self, "fleet")
         self.other_contexts = other_contexts
         """None where the context cannot be changed, as in a screenshot."""
@@ -118,8 +118,8 @@ class HsmctlApp(App[None]):
         self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
         for ours in THEMES:
             self.register_theme(ours)
-        known = self.remembered.theme in self.available_themes
-        self.theme = theme or (self.remembered.theme if known else DARK.name)
+        known = self.preferences.theme in self.available_themes
+        self.theme = theme or (self.preferences.theme if known else DARK.name)
         self._begun = self.theme
         self.stylesheet.set_variables(self.get_css_variables())
         self._fallback = AsciiFilter(enabled=ascii_only)
@@ -134,7 +134,7 @@ class HsmctlApp(App[None]):
     @property
     def usual_interval(self) -> float:
         """The saved refresh interval of the context, or the default."""
-        return self.remembered.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
+        return self.preferences.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
 
     @property
     def current_screen(self) -> BaseScreen:
@@ -214,15 +214,15 @@ class HsmctlApp(App[None]):
         session = self.sessions.of(cluster) or self.session
         self._start(partial(session.check, cluster), "check")
 
-    def remember(self, remembered: Preferences) -> None:
+    def save_preferences(self, preferences: Preferences) -> None:
         """Save these preferences."""
-        self.remembered = remembered
-        if not self._memory.busy:
-            self._start(partial(self._memory.follow, lambda: self.remembered), "memory")
+        self.preferences = preferences
+        if not self._preferences_file.busy:
+            self._start(partial(self._preferences_file.follow, lambda: self.preferences), "memory")
 
     def on_unmount(self) -> None:
         """Save what is not saved yet."""
-        self._memory.keep(self.remembered)
+        self._preferences_file.keep(self.preferences)
 
     def panic(self, *renderables: RenderableType) -> None:
         """Exit when Textual cannot read keys: quietly if the terminal is gone, else with Textual's message."""
@@ -287,7 +287,7 @@ class HsmctlApp(App[None]):
     def watch_theme(self, theme: str) -> None:
         """Save the chosen theme."""
         if self.is_running:
-            self.remember(replace(self.remembered, theme=theme))
+            self.save_preferences(replace(self.preferences, theme=theme))
 
     def action_every(self, wanted: str = "") -> None:
         """Set and save the refresh interval."""
@@ -299,7 +299,7 @@ class HsmctlApp(App[None]):
             return
         self.refresh_every(seconds)
         context = self.sessions.members[0].connection.context.name
-        self.remember(replace(self.remembered, every={**self.remembered.every, context: seconds}))
+        self.save_preferences(replace(self.preferences, every={**self.preferences.every, context: seconds}))
 
     def action_pause(self) -> None:
         """Pause or continue refreshing."""
@@ -446,15 +446,15 @@ class HsmctlApp(App[None]):
         from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 
         noun, cluster, item = where
-        whose = (self.sessions.of(cluster) if cluster else None) or self.session
-        kind = screen_class(noun, by_coverage=whose.by_coverage)
+        session = (self.sessions.of(cluster) if cluster else None) or self.session
+        kind = screen_class(noun, by_coverage=session.by_coverage)
         make: Callable[..., BaseScreen] = kind
         if not issubclass(kind, ClusterBaseScreen):
-            return make(self.sessions if issubclass(kind, OverallScreen) else whose)
+            return make(self.sessions if issubclass(kind, OverallScreen) else session)
         if cluster is None:
             self.notify(f"which cluster? :{noun} NAME", severity="warning", markup=False)
             return None
-        return make(whose, cluster, item or "") if noun == "hsm" else make(whose, cluster)
+        return make(session, cluster, item or "") if noun == "hsm" else make(session, cluster)
 
     @on(BaseScreen.FormOpened)
     def _form_opened(self, event: BaseScreen.FormOpened) -> None:

@@ -75,12 +75,12 @@ class SessionGroup:
         self.closed = tuple(closed)
         self._merged: tuple[tuple[FleetState, ...], FleetState] | None = None
         self._problems: tuple[FleetState | None, tuple[Problem, ...]] = None, ()
-        self._whose: Mapping[str, ContextSession] = {}
+        self._session_of: Mapping[str, ContextSession] = {}
 
     @property
     def many(self) -> bool:
         """Whether there are several."""
-        return len(self.members) + len(self.closed) > 1
+        return self.total > 1
 
     @property
     def contexts(self) -> int:
@@ -109,21 +109,23 @@ class SessionGroup:
 
     def of(self, cluster: Cluster) -> ContextSession | None:
         """Return the context that the cluster belongs to. If two show the same cluster, the first."""
-        return self._whose.get(cluster.cluster_id) if self.many and self.fleet else self.members[0]
+        return self._session_of.get(cluster.cluster_id) if self.many and self.fleet else self.members[0]
 
-    def count_text(self) -> str:
-        """Return how many there are and how many were read; empty if there is only one."""
-        if not self.many:
-            return ""
-        read = sum(session.fleet.clusters is not None and session.fleet.error is None for session in self.members)
-        total = len(self.members) + len(self.closed)
-        return f"{total} regions" if read == total else f"{read} of {total} regions read"
+    @property
+    def total(self) -> int:
+        """Number of regions of all contexts; a context that could not be opened counts as one."""
+        return len(self.members) + len(self.closed)
+
+    @property
+    def read(self) -> int:
+        """Number of regions that were read."""
+        return sum(each.fleet.clusters is not None and each.fleet.error is None for each in self.members)
 
     def _merge(self, known: Sequence[FleetState]) -> FleetState:
         """Combine the data. A cluster that two contexts show is included once."""
         pairs = [(session, cluster) for session in self.members for cluster in session.fleet.clusters or ()]
-        self._whose = {cluster.cluster_id: session for session, cluster in reversed(pairs)}
-        clusters = tuple(cluster for session, cluster in pairs if self._whose[cluster.cluster_id] is session)
+        self._session_of = {cluster.cluster_id: session for session, cluster in reversed(pairs)}
+        clusters = tuple(cluster for session, cluster in pairs if self._session_of[cluster.cluster_id] is session)
         silent = not self.closed and all(fleet.clusters is None for fleet in known)
         return known[0]._replace(
             clusters=None if silent else clusters,

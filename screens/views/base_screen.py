@@ -237,7 +237,7 @@ class BaseScreen(Screen[None]):
         """Open the command line with this text. It has the focus when this returns."""
         if not self.query(CommandLine):
             self.table.keep_selection()
-            line = CommandLine(self._completions, self.hsmctl_app.remembered.lines, beginning, self._meaning)
+            line = CommandLine(self._completions, self.hsmctl_app.preferences.lines, beginning, self._meaning)
             await self.mount(line, before=self._key_line)
             line.take_keyboard()
 
@@ -274,7 +274,7 @@ class BaseScreen(Screen[None]):
                 old,
                 app.sessions,
                 paused=not app.every,
-                late=len(app.background_commands.titles),
+                background=len(app.background_commands.titles),
             )
             last = (ACTIONS, LINE, HELP)
             first = [command for command in self.current_commands if command.runs(self) and command not in last]
@@ -529,8 +529,8 @@ class BaseScreen(Screen[None]):
             self.set_focus(event.asked.origin or self.table)
             await event.asked.remove()
             if command:
-                remembered = self.hsmctl_app.remembered
-                self.hsmctl_app.remember(replace(remembered, lines=remembered.with_line(event.line)))
+                preferences = self.hsmctl_app.preferences
+                self.hsmctl_app.save_preferences(replace(preferences, lines=preferences.with_line(event.line)))
                 await self.perform(command, arguments)
 
     def _completions(self, line: str) -> Sequence[str]:

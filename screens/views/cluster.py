@@ -97,7 +97,7 @@ class ClusterScreen(ClusterBaseScreen):
         self._backups: tuple[Backup, ...] | HsmctlError | None = None
         self._story: RecentEvents | None = None
         self.hsms: Table[Hsm] = Table(self._columns(), lambda hsm: hsm.hsm_id, id="hsms", empty=_NO_HSM)
-        self.lately = Detail(id="lately")
+        self.recent = Detail(id="recent")
         super().__init__(session, cluster, (), self.hsms)
 
     @property
@@ -114,7 +114,7 @@ class ClusterScreen(ClusterBaseScreen):
         """State, HSMs and facts; recent events too if there is room."""
         yield self.verdict
         yield self.hsms
-        yield self.lately
+        yield self.recent
         yield self.detail
 
     def on_mount(self) -> None:
@@ -181,7 +181,7 @@ class ClusterScreen(ClusterBaseScreen):
         self._redraw()
 
     def _redraw(self) -> None:
-        self.lately.draw(self._lately)
+        self.recent.draw(self._recent_lines)
         self.detail.draw(self._detail)
 
     def _verdict(self, width: int) -> list[Spans]:
@@ -201,14 +201,14 @@ class ClusterScreen(ClusterBaseScreen):
         lines += change_lines(self.session.fleet.runs, cluster)
         lines += recent_events.interruption_lines(told.interrupted, room.width) if told else ()
         lines += self._facts(room.width)
-        if not self.lately.display:
-            lines += self._lately(room)
+        if not self.recent.display:
+            lines += self._recent_lines(room)
         lines += [(), *certificate_lines(cluster)]
         if isinstance(self._backups, tuple):
             lines += [(), *backup_lines(self._backups, self._now())]
         return lines
 
-    def _lately(self, room: Size) -> list[Spans]:
+    def _recent_lines(self, room: Size) -> list[Spans]:
         """Events of the last day."""
         happened = (
             list(recent_events.event_lines(self._story.timeline, self._cluster.cluster_id, room)) if self._story else []

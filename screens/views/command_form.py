@@ -17,6 +17,7 @@ from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, confirm_an
 from hsmctl.screens.widgets.completion import paths
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.window import TextWindow
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, title
 from hsmctl.base.errors import Denied, UsageError
@@ -199,8 +200,6 @@ def _given(plan: Plan) -> Callable[[], Plan]:
 
 def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     """Show the output of a command."""
-    from hsmctl.screens.widgets.window import TextWindow
-
     title = f"{' '.join(form.path)}{f' · exit {answer.code}' if answer.code else ''}"
     screen.app.push_screen(TextWindow(title, list(_lines(answer.lines))))
 

@@ -124,62 +124,60 @@ STANDS = {
 """The state in words. Critical states have their own text."""
 
 
-def current_step(standing: InitializationStatus, initialization: Initialization) -> int:
+def current_step(status: InitializationStatus, initialization: Initialization) -> int:
     """Return the number of the current step; 0 if the cluster's state is not part of the initialization."""
-    if standing.stage is InitializationStep.CSR and not initialization.csr_sha256:
+    if status.stage is InitializationStep.CSR and not initialization.csr_sha256:
         return 2
-    return _AT.get(standing.stage, 0)
+    return _AT.get(status.stage, 0)
 
 
-def step_mark(rung: StepView, standing: InitializationStatus, initialization: Initialization) -> Mark | None:
+def step_mark(step: StepView, status: InitializationStatus, initialization: Initialization) -> Mark | None:
     """Return the symbol of a step; None if it is not its turn yet."""
-    here = current_step(standing, initialization)
-    if rung.number < here:
-        unverified = rung.command == "verify" and not initialization.statements
-        known = Mark.UNPROVEN if unverified else Mark.PROVED if rung.command == "verify" else Mark.REPORTED
+    here = current_step(status, initialization)
+    if step.number < here:
+        unverified = step.command == "verify" and not initialization.statements
+        known = Mark.UNPROVEN if unverified else Mark.PROVED if step.command == "verify" else Mark.REPORTED
         return Mark.ATTENTION if unverified and initialization.unverified else known
-    if rung.number > here:
+    if step.number > here:
         return None
-    if standing.critical or standing.stage is InitializationStep.CHANGED:
+    if status.critical or status.stage is InitializationStep.CHANGED:
         return Mark.BAD
-    return (
-        Mark.PENDING if standing.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED) else Mark.ATTENTION
-    )
+    return Mark.PENDING if status.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED) else Mark.ATTENTION
 
 
-def step_result(rung: StepView, standing: InitializationStatus, initialization: Initialization) -> str:
+def step_result(step: StepView, status: InitializationStatus, initialization: Initialization) -> str:
     """Return the result of a step in a few words."""
-    if rung.number == current_step(standing, initialization):
+    if step.number == current_step(status, initialization):
         waits = {InitializationStep.NO_CSR: "waiting for the HSM", InitializationStep.SUBMITTED: "waiting for AWS"}
-        return waits.get(standing.stage, "next" if not standing.critical else "NOW: this state is not safe")
+        return waits.get(status.stage, "next" if not status.critical else "NOW: this state is not safe")
     told = {
         "csr": f"SHA-256 {initialization.csr_sha256[:16]}…" if initialization.csr_sha256 else "",
         "verify": "UNVERIFIED: " + initialization.unverified if initialization.unverified else "both chains are valid",
         "sign": f"by {initialization.signed_by}" if initialization.signed_by else "not done on this machine",
         "submit": f"{initialization.submitted_at:%Y-%m-%d %H:%M} UTC" if initialization.submitted_at else "",
     }
-    done = rung.number < current_step(standing, initialization)
-    known = rung.command != "verify" or initialization.statements or initialization.unverified
-    return (told.get(rung.command, "") if known else "not done on this machine") if done else ""
+    done = step.number < current_step(status, initialization)
+    known = step.command != "verify" or initialization.statements or initialization.unverified
+    return (told.get(step.command, "") if known else "not done on this machine") if done else ""
 
 
-def step_lines(rung: StepView, initialization: Initialization, width: int, *, done: bool) -> Iterator[Spans]:
+def step_lines(step: StepView, initialization: Initialization, width: int, *, done: bool) -> Iterator[Spans]:
     """Show what a step does, what to check before it, and the fingerprints to compare."""
-    yield ((f" STEP {rung.number}  {rung.title}", TextRole.STRONG),)
-    yield from note_lines((" ", TextRole.PLAIN), rung.does, width)
+    yield ((f" STEP {step.number}  {step.title}", TextRole.STRONG),)
+    yield from note_lines((" ", TextRole.PLAIN), step.does, width)
     if not done:
-        yield from note_lines(sign(Mark.ATTENTION), rung.check, width)
+        yield from note_lines(sign(Mark.ATTENTION), step.check, width)
     prints = {
         "csr": (("CSR", initialization.csr_sha256),),
         "sign": (("certificate", initialization.signed_sha256), ("trust anchor", initialization.anchor_sha256)),
         "submit": (("certificate", initialization.signed_sha256), ("trust anchor", initialization.anchor_sha256)),
     }
-    for name, digest in prints.get(rung.command, ()):
+    for name, digest in prints.get(step.command, ()):
         if digest:
             yield ()
             yield ((f" {name}, SHA-256", TextRole.MUTED),)
             yield from fingerprint_lines(digest)
-    if rung.command == "verify":
+    if step.command == "verify":
         for sentence in initialization.statements:
             what, _, digest = sentence.partition(", SHA-256 ")
             yield ()
@@ -214,7 +212,7 @@ _OWN = (
 class InitializationState:
     """How far the initialization is."""
 
-    standing: InitializationStatus
+    status: InitializationStatus
     initialization: Initialization
     transcript: tuple[str, ...]
     interrupted: tuple[Operation, ...]
@@ -234,7 +232,7 @@ class InitializationScreen(ClusterBaseScreen):
         self._error: HsmctlError | None = None
         self._seen: object = None
         """The cluster and changes at the time of the last reading."""
-        self.steps: Table[StepView] = Table(self._columns(), lambda rung: rung.number, id="steps")
+        self.steps: Table[StepView] = Table(self._columns(), lambda step: step.number, id="steps")
         super().__init__(session, cluster, ("ceremony",), self.steps)
 
     @property
@@ -268,9 +266,9 @@ class InitializationScreen(ClusterBaseScreen):
         """The selected step with the transcript so far, or the error."""
         if self._known is None:
             return error_details(self._error) if self._error else None
-        rung = self.steps.current or STEP_VIEWS[0]
+        step = self.steps.current or STEP_VIEWS[0]
         log: list[Spans] = [((line, TextRole.MUTED),) for line in self._known.transcript]
-        return rung.title, [*self._evidence(rung, width), (), *log]
+        return step.title, [*self._evidence(step, width), (), *log]
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, and 1 as the number of HSMs to create."""
@@ -279,15 +277,15 @@ class InitializationScreen(ClusterBaseScreen):
 
     def action_open(self) -> None:
         """Open the form of the current step; show details for any other step."""
-        rung = self.steps.current
-        if self._known is None or rung is None or rung.number != self._now:
+        step = self.steps.current
+        if self._known is None or step is None or step.number != self._now:
             self.action_describe()
-        elif self._known.standing.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED):
-            self.warn(f"wait for this step: {self._known.standing.next}")
+        elif self._known.status.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED):
+            self.warn(f"wait for this step: {self._known.status.next}")
         elif not self.session.arming.armed:
-            self.warn(f"changes are not allowed; type :arm, then enter opens :{rung.command}")
+            self.warn(f"changes are not allowed; type :arm, then enter opens :{step.command}")
         else:
-            self.action_form(rung.command)
+            self.action_form(step.command)
 
     def action_refresh(self) -> None:
         """Ask AWS again."""
@@ -316,15 +314,15 @@ class InitializationScreen(ClusterBaseScreen):
     @property
     def _now(self) -> int:
         """The number of the current step; 0 if unknown."""
-        return current_step(self._known.standing, self._known.initialization) if self._known else 0
+        return current_step(self._known.status, self._known.initialization) if self._known else 0
 
     def _ask(self) -> InitializationState:
         connection, cluster = self.session.connection, self.cluster
-        service, name = connection.use(Initializations), cluster.cluster_id
+        name = cluster.cluster_id
         return InitializationState(
-            standing=service.standing(cluster),
-            initialization=service.connection.initializations.load(name),
-            transcript=service.connection.initializations.transcript(name),
+            status=connection.use(Initializations).standing(cluster),
+            initialization=connection.initializations.load(name),
+            transcript=connection.initializations.transcript(name),
             interrupted=interrupted_operations(connection, name, self.session.fleet.runs),
             at=connection.clock.now(),
         )
@@ -335,67 +333,67 @@ class InitializationScreen(ClusterBaseScreen):
             return note_lines(sign(Mark.UNREADABLE), f"{self._error} · press d for details", width)
         if self._known is None:
             return [((f" {Mark.PENDING.glyph} reading the state of the initialization", TextRole.ACCENT),)]
-        standing, cluster = self._known.standing, self.cluster
-        good = Mark.REPORTED if standing.stage is InitializationStep.ACTIVE else Mark.ATTENTION
-        sign_of = Mark.BAD if standing.critical else good
+        status, cluster = self._known.status, self.cluster
+        good = Mark.REPORTED if status.stage is InitializationStep.ACTIVE else Mark.ATTENTION
+        sign_of = Mark.BAD if status.critical else good
         lines = note_lines(
             sign(sign_of),
-            f"{cluster.cluster_id} is {cluster.state.upper()}: {standing.critical or STANDS[standing.stage]}",
+            f"{cluster.cluster_id} is {cluster.state.upper()}: {status.critical or STANDS[status.stage]}",
             width,
         )
         lines += change_lines(self.session.fleet.runs, cluster)
         lines += interruption_lines(self._known.interrupted, width)
         return lines
 
-    def _evidence(self, rung: StepView, width: int) -> Iterator[Spans]:
+    def _evidence(self, step: StepView, width: int) -> Iterator[Spans]:
         known = self._known
-        return step_lines(rung, known.initialization, width, done=rung.number < self._now) if known else iter(())
+        return step_lines(step, known.initialization, width, done=step.number < self._now) if known else iter(())
 
     def _detail(self, room: Size) -> list[Spans]:
-        rung = self.steps.current
-        if rung is None or self._known is None:
+        step = self.steps.current
+        if step is None or self._known is None:
             return []
-        lines = list(self._evidence(rung, room.width))
-        if rung.number == self._now:
-            lines += [(), *self._next(rung, self._known.standing, room.width)]
+        lines = list(self._evidence(step, room.width))
+        if step.number == self._now:
+            lines += [(), *self._next(step, self._known.status, room.width)]
         lines += [(), *certificate_lines(self.cluster)]
         said = self._known.transcript[-max(0, room.height - len(lines) - 2) :] if room.height > len(lines) + 2 else ()
         if said:
             lines += [(), ((" TRANSCRIPT", TextRole.STRONG),), *(((f" {line}", TextRole.MUTED),) for line in said)]
         return lines
 
-    def _next(self, rung: StepView, standing: InitializationStatus, width: int) -> list[Spans]:
+    def _next(self, step: StepView, status: InitializationStatus, width: int) -> list[Spans]:
         """How to do the step here, and with which shell command."""
         armed = self.session.arming.armed
         here = (
-            "press enter to open the form" if armed else f"type :arm to allow changes, then enter opens :{rung.command}"
+            "press enter to open the form" if armed else f"type :arm to allow changes, then enter opens :{step.command}"
         )
-        kept = standing.stage is not InitializationStep.CSR or rung.command != "csr"
-        command = standing.next if kept else f"hsmctl cluster init csr {self._cluster.cluster_id}"
+        kept = status.stage is not InitializationStep.CSR or step.command != "csr"
+        command = status.next if kept else f"hsmctl cluster init csr {self._cluster.cluster_id}"
         return [*note_lines(("▸", TextRole.ACCENT), here, width), *note_lines(("or", TextRole.MUTED), command, width)]
 
     def _columns(self) -> tuple[TableColumn[StepView], ...]:
-        def drawn(rung: StepView) -> Spans:
+        def drawn(step: StepView) -> Spans:
             known = self._known
-            found = step_mark(rung, known.standing, known.initialization) if known else None
-            now = found is not None and rung.number == self._now
+            found = step_mark(step, known.status, known.initialization) if known else None
+            now = found is not None and step.number == self._now
             return (
                 sign(found) if found else (" ", TextRole.PLAIN),
                 (
-                    f" {rung.number}  {rung.title}",
+                    f" {step.number}  {step.title}",
                     TextRole.STRONG if now else TextRole.PLAIN if found else TextRole.MUTED,
                 ),
             )
 
-        def told(rung: StepView) -> str:
-            return step_result(rung, self._known.standing, self._known.initialization) if self._known else ""
+        def told(step: StepView) -> str:
+            return step_result(step, self._known.status, self._known.initialization) if self._known else ""
 
         return (
-            TableColumn(heading=("STEP",), text=lambda rung: rung.title, draw=drawn, width=36),
+            TableColumn(heading=("STEP",), text=lambda step: step.title, draw=drawn, width=36),
             TableColumn(heading=("EVIDENCE",), text=told, role=TextRole.MUTED, width=20, grows=True),
             TableColumn(
                 heading=("COMMAND",),
-                text=lambda rung: f":{rung.command}",
+                text=lambda step: f":{step.command}",
                 role=TextRole.ACCENT,
                 width=10,
                 from_width=90,

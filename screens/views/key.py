@@ -1,7 +1,4 @@
-"""The keys of a cluster as one replica lists them, and details of the selected key.
-
-Each form takes the options of the shell command.
-"""
+"""The keys of a cluster as one replica lists them, and details of the selected key."""
 
 from __future__ import annotations
 

@@ -274,7 +274,7 @@ class LabScreen(BaseScreen):
             await self.ask_line("inject ")
         else:
             fault = self._fault(kind, about[0] if about else None)
-            self.bend(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
+            self._run_in_lab(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
 
     async def action_clear(self, fault_id: str = "") -> None:
         """Clear one fault, or all."""
@@ -282,7 +282,9 @@ class LabScreen(BaseScreen):
             await self.ask_line("clear ")
             return
         wanted = None if fault_id == "all" else fault_id
-        self.bend(lambda: f"cleared {counted(len(self.session.connection.use(LabProgram).clear(wanted)), 'fault')}")
+        self._run_in_lab(
+            lambda: f"cleared {counted(len(self.session.connection.use(LabProgram).clear(wanted)), 'fault')}"
+        )
 
     async def action_play(self, name: str = "") -> None:
         """Play a scenario."""
@@ -301,8 +303,8 @@ class LabScreen(BaseScreen):
             self._error = error
         self._show()
 
-    @work(group="bend")
-    async def bend(self, change: Callable[[], str]) -> None:
+    @work(group="lab change")
+    async def _run_in_lab(self, change: Callable[[], str]) -> None:
         """Change the lab, show what was done, and refresh everything."""
         try:
             self.notify(await call(change, seconds=LAB_SECONDS), markup=False)

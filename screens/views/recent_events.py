@@ -44,10 +44,10 @@ def read_recent_events(connection: Connection, cluster_id: str, runs: Sequence[R
     now = connection.clock.now()
     unfinished = interrupted_operations(connection, cluster_id, runs)
     try:
-        lately = connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
+        timeline = connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
     except HsmctlError as error:
         return RecentEvents(interrupted=unfinished, timeline=error)
-    return RecentEvents(interrupted=unfinished, timeline=lately)
+    return RecentEvents(interrupted=unfinished, timeline=timeline)
 
 
 def interrupted_operations(
@@ -69,12 +69,12 @@ def interruption_lines(operations: Sequence[Operation], width: int) -> Iterator[
         yield from note_lines(sign(Mark.ATTENTION), says, width)
 
 
-def event_lines(lately: Timeline | HsmctlError, cluster_id: str, room: Size) -> Iterator[Spans]:
+def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -> Iterator[Spans]:
     """Show the newest events, and the sources that could not be read."""
-    if isinstance(lately, HsmctlError):
-        yield from note_lines(sign(Mark.UNREADABLE), f"recent events are UNKNOWN: {lately}", room.width)
+    if isinstance(timeline, HsmctlError):
+        yield from note_lines(sign(Mark.UNREADABLE), f"recent events are UNKNOWN: {timeline}", room.width)
         return
-    kept = [each for each in lately.happenings if _matters(each)]
+    kept = [each for each in timeline.happenings if _matters(each)]
     shown = list(reversed(kept[-max(SHOWN, room.height // 3) :]))
     if shown:
         yield (" EVENTS of the last 24 h", TextRole.STRONG), ("   t shows all", TextRole.MUTED)
@@ -89,7 +89,7 @@ def event_lines(lately: Timeline | HsmctlError, cluster_id: str, room: Size) -> 
             (each.says.replace(cluster_id, "this cluster"), TextRole.PLAIN),
             ("".join(f"  {shortened(name, 20)}" for name in about[:2]), TextRole.MUTED),
         )
-    for source in lately.unread:
+    for source in timeline.unread:
         why = source.error or source.remark
         yield from note_lines(
             sign(Mark.UNREADABLE), f"events UNKNOWN: {source.source} ({source.name}): {why}", room.width

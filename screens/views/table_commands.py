@@ -18,16 +18,16 @@ if TYPE_CHECKING:
 def restore(table: Table[Any], app: HsmctlApp) -> None:
     """Restore the saved sort order and hidden columns, and save them when they change."""
     name = str(table.id)
-    table.rows.order = SortOrder.parse(app.remembered.orders.get(name, ""))
-    table.hidden = frozenset(app.remembered.hidden.get(name, ()))
+    table.rows.order = SortOrder.parse(app.preferences.orders.get(name, ""))
+    table.hidden = frozenset(app.preferences.hidden.get(name, ()))
     table.on_arranged = partial(_remember, app)
 
 
 def _remember(app: HsmctlApp, table: Table[Any]) -> None:
-    name, remembered = str(table.id), app.remembered
-    orders = {**remembered.orders, name: str(table.rows.order or "")}
-    hidden = {**remembered.hidden, name: tuple(sorted(table.hidden))}
-    app.remember(replace(remembered, orders=orders, hidden=hidden))
+    name, preferences = str(table.id), app.preferences
+    orders = {**preferences.orders, name: str(table.rows.order or "")}
+    hidden = {**preferences.hidden, name: tuple(sorted(table.hidden))}
+    app.save_preferences(replace(preferences, orders=orders, hidden=hidden))
 
 
 async def sort(table: Table[Any], name: str) -> None:

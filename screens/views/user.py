@@ -303,16 +303,16 @@ class UserScreen(ClusterBaseScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         """User and quorum side by side; with little room, the user's problems above the quorum."""
-        user, cockpit = self.users.current, list(self._cockpit())
+        user, quorum_part = self.users.current, list(self._quorum_part())
         if user is None:
-            return cockpit
+            return quorum_part
         if room.width >= _ROOMY:
             part = room.width * 2 // 5
-            return side_by_side(_told(user, part), cockpit, part)
+            return side_by_side(_told(user, part), quorum_part, part)
         amiss = [*_amiss(user, room.width), ()] if user.troubles else []
-        return [*amiss, *cockpit]
+        return [*amiss, *quorum_part]
 
-    def _cockpit(self) -> Iterator[Spans]:
+    def _quorum_part(self) -> Iterator[Spans]:
         """Running changes, the approval file, open tokens, needed approvals, and approvers."""
         people, now = self._people, self.session.connection.clock.now()
         yield from change_lines(self.fleet.runs, self.cluster)

@@ -41,10 +41,17 @@ class Header(Widget):
         self._drawn: Sequence[Span] = ()
 
     def show(
-        self, path: Sequence[str], session: ContextSession, age: str, sessions: SessionGroup, *, paused: bool, late: int
+        self,
+        path: Sequence[str],
+        session: ContextSession,
+        age: str,
+        sessions: SessionGroup,
+        *,
+        paused: bool,
+        background: int,
     ) -> None:
         """Show these values; redraw only if something has changed."""
-        facts = tuple(self._parts(session, age, sessions, late, paused=paused))
+        facts = tuple(self._parts(session, age, sessions, background, paused=paused))
         if not self.has_class(accent := _accent(session.connection.context)):
             self.set_classes(accent)
         if (tuple(path), facts) != (self._path, self._facts):
@@ -78,7 +85,7 @@ class Header(Widget):
             self.post_message(self.PathClicked(index // 2 + 1))
 
     def _parts(
-        self, session: ContextSession, age: str, sessions: SessionGroup, late: int, *, paused: bool
+        self, session: ContextSession, age: str, sessions: SessionGroup, background: int, *, paused: bool
     ) -> Iterable[Span]:
         """Yield the parts. Where there is no room, account and region are dropped."""
         yield _attention(sessions)
@@ -91,9 +98,14 @@ class Header(Widget):
             yield fleet.region, TextRole.MUTED
         minutes = session.arming.minutes
         yield (f"ARMED {minutes} min", TextRole.WARN) if minutes else ("RO", TextRole.PLAIN)
-        if count := sessions.count_text():
-            yield count, TextRole.PLAIN if count.endswith("regions") else TextRole.WARN
-        changing = late + sum(run.running for each in sessions.members for run in each.fleet.runs)
+        if sessions.many:
+            read, total = sessions.read, sessions.total
+            yield (
+                (f"{total} regions", TextRole.PLAIN)
+                if read == total
+                else (f"{read} of {total} regions read", TextRole.WARN)
+            )
+        changing = background + sum(run.running for each in sessions.members for run in each.fleet.runs)
         if changing:
             yield f"{Mark.PENDING.glyph} {counted(changing, 'op')}", TextRole.WARN
         known = [each.fleet for each in sessions.members]
