@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from itertools import groupby
 
-from hsmctl.base.clock import Clock
+from hsmctl.aws.session import Caller
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
-from hsmctl.net.io.answer_cache import NetworkCache
+from hsmctl.connection import Connection
+from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import NeededObject, text
 from hsmctl.net.rules.aws_query import (
@@ -26,6 +27,9 @@ from hsmctl.net.rules.aws_query import (
     SelectBy,
 )
 from hsmctl.net.rules.missing_data import ACTIONS
+
+_SECONDS, _SHARE = 60.0, 0.9
+"""The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,19 +49,15 @@ class MissingData:
 class CollectedAnswers:
     """Sends the queries that are needed and were not sent yet; recent cached answers are used."""
 
-    def __init__(
-        self, *, clock: Clock, reader: AwsNetwork, cache: NetworkCache, scope: str, deadline: float, fresh: bool
-    ) -> None:
-        """Store the reader and the cache; `scope` separates the cached answers of different accounts.
-
-        `deadline` is a time on the monotonic clock; `fresh` ignores the cache.
-        """
+    def __init__(self, connection: Connection, caller: Caller, *, fresh: bool) -> None:
+        """`fresh` ignores the cache."""
         self.asked: set[NeededObject] = set()
-        self._clock = clock
-        self._reader = reader
-        self._cache = cache
-        self._scope = scope
-        self._deadline = deadline
+        self._clock = connection.clock
+        self._reader = connection.use(AwsNetwork)
+        self._cache = connection.use(network_cache)
+        self._scope = f"{caller.arn.split(':')[1]} {caller.account}"
+        """Separates the cached answers of different accounts."""
+        self._deadline = self._clock.monotonic() + _SHARE * (connection.time_limit or _SECONDS)
         self._fresh = fresh
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
@@ -76,7 +76,8 @@ class CollectedAnswers:
 
     def keep(self) -> None:
         """Store the answers in the cache."""
-        self._cache.keep({self._key(query): answer for query, answer in self._answered()})
+        if self._cache is not None:
+            self._cache.keep({self._key(query): answer for query, answer in self._answered()})
 
     def rows(self, kind: NetworkKind) -> Iterator[tuple[str, JsonObject]]:
         """The rows of a kind, each with its region."""
@@ -130,7 +131,7 @@ class CollectedAnswers:
         return ((query, answer) for query, answer in self._answers.items() if isinstance(answer, NetworkAnswer))
 
     def _cached(self, query: NetworkQuery) -> NetworkAnswer | None:
-        answer = None if self._fresh else self._cache.answer(self._key(query))
+        answer = None if self._fresh or self._cache is None else self._cache.answer(self._key(query))
         if answer is None:
             return None
         age = (self._clock.now() - answer.fetched_at).total_seconds()

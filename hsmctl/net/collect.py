@@ -1,6 +1,6 @@
 """Collect a snapshot of the network between clients and a cluster's HSMs.
 
-Queries are sent in rounds: `net_follow` lists what the answers so far mention, and each round sends all queries at
+Queries are sent in rounds: `next_queries` lists what the answers so far mention, and each round sends all queries at
 once, grouped by kind. The number of calls depends on the number of paths, not on the number of HSMs. What could not be
 read, or was not requested, is null in the snapshot; no rule treats that as empty.
 """
@@ -17,7 +17,6 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData
 from hsmctl.net.endpoints import Endpoints
-from hsmctl.net.io.answer_cache import network_cache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import AnswersSoFar
 from hsmctl.net.next_queries import needed_objects
@@ -86,15 +85,11 @@ class Collection:
         }
 
 
-_SECONDS, _SHARE = 60.0, 0.9
-"""The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
-
-
 class NetCollector(Service):
     """Collects snapshots in one account."""
 
     def collect(
-        self, ends: Endpoints, *, port: int = 2223, hsm_id: str | None = None, fresh: bool = False
+        self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None, fresh: bool = False
     ) -> Collection:
         """Collect everything between the clients and the HSMs; the document selects this port and HSM.
 
@@ -102,7 +97,6 @@ class NetCollector(Service):
 
         Raises:
             Conflict: the cluster has no HSM, or not this one.
-            UsageError: there is no client.
             Denied: the credentials are not accepted, or belong to another account than the context's.
         """
         if not (ends.clients or ends.members):
@@ -111,43 +105,54 @@ class NetCollector(Service):
             )
         asked = _selected_hsm(ends.cluster, hsm_id)
         caller = self.account.caller()
-        calls = self.use(AwsNetwork).calls
-        gathering = CollectedAnswers(
-            clock=self.clock,
-            reader=self.use(AwsNetwork),
-            cache=self.use(network_cache),
-            scope=f"{caller.arn.split(':')[1]} {caller.account}",
-            deadline=self.clock.monotonic() + _SHARE * (self.connection.time_limit or _SECONDS),
-            fresh=fresh,
-        )
-        _read_all(gathering, ends)
-        sections, hidden = without_incomplete(gathering.sections(), gathering.asked, caller.account)
-        times = gathering.times() or [self.clock.now()]
+        network = self.use(AwsNetwork)
+        calls_before = network.calls
+        answers = CollectedAnswers(self.connection, caller, fresh=fresh)
+        _read_all(answers, ends)
+        sections, hidden = without_incomplete(answers.sections(), answers.asked, caller.account)
+        times = answers.times() or [self.clock.now()]
         return Collection(
             ends=ends,
             asked=asked,
             port=port,
             sections=sections,
             account=caller.account,
-            holes=(*gathering.holes(), *hidden),
-            calls=self.use(AwsNetwork).calls - calls,
+            holes=(*answers.holes(), *hidden),
+            calls=network.calls - calls_before,
             oldest=times[0],
             newest=times[-1],
         )
 
+    def collect_exposure(
+        self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None, fresh: bool = False
+    ) -> Collection:
+        """Collect the paths of all sources that the HSMs' groups allow; the clients of the result stay the same.
 
-def _read_all(gathering: CollectedAnswers, ends: Endpoints) -> None:
+        The second collection uses the cached answers of the first.
+        """
+        own = replace(ends, members=True)
+        first = self.collect(own, port=port, hsm_id=hsm_id, fresh=fresh)
+        registered = Registered(clients=ends.clients, hsms=ends.hsms)
+        extra = allowed_clients(first.snapshot, registered, tuple(PORTS))
+        if not extra:
+            return first
+        everybody = replace(own, clients=(*ends.clients, *extra))
+        second = self.collect(everybody, port=port, hsm_id=hsm_id)
+        return replace(second, ends=own, calls=first.calls + second.calls)
+
+
+def _read_all(answers: CollectedAnswers, ends: Endpoints) -> None:
     """Send queries until the answers mention nothing new."""
-    wants = needed_objects(ends, _answers_so_far(gathering))
-    while not wants <= gathering.asked:
-        gathering.ask(wants)
-        wants = needed_objects(ends, _answers_so_far(gathering))
-    gathering.keep()
+    wants = needed_objects(ends, _answers_so_far(answers))
+    while not wants <= answers.asked:
+        answers.ask(wants)
+        wants = needed_objects(ends, _answers_so_far(answers))
+    answers.keep()
 
 
-def _answers_so_far(gathering: CollectedAnswers) -> AnswersSoFar:
-    snapshot = read_snapshot(gathering.sections())
-    return AnswersSoFar(snapshot=snapshot, rows=gathering.rows, asked=gathering.asked)
+def _answers_so_far(answers: CollectedAnswers) -> AnswersSoFar:
+    snapshot = read_snapshot(answers.sections())
+    return AnswersSoFar(snapshot=snapshot, rows=answers.rows, asked=answers.asked)
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:
@@ -184,25 +189,3 @@ def _hsm_row(hsm: Hsm) -> dict[str, str]:
         "AvailabilityZone": hsm.zone,
     }
     return {key: value for key, value in fields.items() if value}
-
-
-def collect_exposure(
-    service: NetCollector, ends: Endpoints, *, port: int = 2223, hsm_id: str | None = None, fresh: bool = False
-) -> Collection:
-    """Collect the paths of all sources that the HSMs' groups allow; the clients of the result stay the same.
-
-    The second collection uses the cached answers of the first.
-
-    Raises:
-        Conflict: the cluster has no HSM, or not this one.
-        Denied: the credentials are not accepted, or belong to another account than the context's.
-    """
-    own = replace(ends, members=True)
-    first = service.collect(own, port=port, hsm_id=hsm_id, fresh=fresh)
-    registered = Registered(clients=ends.clients, hsms=ends.hsms)
-    extra = allowed_clients(first.snapshot, registered, tuple(PORTS))
-    if not extra:
-        return first
-    everybody = replace(own, clients=(*ends.clients, *extra))
-    second = service.collect(everybody, port=port, hsm_id=hsm_id)
-    return replace(second, ends=own, calls=first.calls + second.calls)

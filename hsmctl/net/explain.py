@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import ExitCode
+from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.endpoint import Client, ClientKind
 from hsmctl.net.rules.explain import Question
 from hsmctl.net.rules.explain import explain as explain_client
@@ -17,9 +18,6 @@ from hsmctl.net.rules.finding import NetVerdict, PairResult
 from hsmctl.net.rules.json_row import Row, malformed, row_of
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
-
-DEFAULT_PORT = 2223
-"""The port every client SDK talks to (CloudHSM user guide, security group of the cluster)."""
 
 _EXITS = {NetVerdict.BLOCKED: ExitCode.NO, NetVerdict.DEGRADED: ExitCode.PARTIAL, NetVerdict.UNKNOWN: ExitCode.UNKNOWN}
 
@@ -147,7 +145,7 @@ def _read_hsm(row: Row) -> Hsm:
 
 
 def _read_ports(row: Row) -> tuple[int, ...]:
-    found = row.numbers("ports") or (row.number("port") or DEFAULT_PORT,)
+    found = row.numbers("ports") or (row.number("port") or PORTS[0],)
     if not all(0 < port < 65536 for port in found):
         raise malformed(f"{row.place}.port", "it is not a TCP port")
     return found

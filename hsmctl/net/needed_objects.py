@@ -8,13 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
+from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.aws_query import JsonObject, NetworkKind, SelectBy
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import Attachment
-
-HSM_PORTS = (2223, 2225)
-"""The first and the last port that an HSM listens on (CloudHSM user guide, security group of the cluster)."""
 
 NeededObject = tuple[NetworkKind, str, SelectBy, str]
 """A kind of object, the region, how it is selected, and by which value."""
@@ -67,7 +65,7 @@ class NeededObjects:
         for group_id in interface.group_ids or ():
             group = self._found.snapshot.groups.get(group_id)
             for rule in group.ingress if group else ():
-                if rule.ports[0] <= HSM_PORTS[1] and rule.ports[1] >= HSM_PORTS[0]:
+                if rule.ports[0] <= PORTS[-1] and rule.ports[1] >= PORTS[0]:
                     self.add(NetworkKind.INTERFACES, region, SelectBy.BY_GROUP, *rule.group_ids)
 
     def groups(self, interface: Interface, region: str) -> None:
@@ -76,7 +74,7 @@ class NeededObjects:
             self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, group_id)
             group = self._found.snapshot.groups.get(group_id)
             for rule in (*group.ingress, *group.egress) if group else ():
-                if rule.ports[0] <= HSM_PORTS[1] and rule.ports[1] >= HSM_PORTS[0]:
+                if rule.ports[0] <= PORTS[-1] and rule.ports[1] >= PORTS[0]:
                     self.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *rule.unread_lists)
 
     def transit_gateway(self, gateway_id: str, region: str) -> bool:

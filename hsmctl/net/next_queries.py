@@ -82,9 +82,8 @@ class _Round:
 
     def _search_client(self, hsm: Endpoint, client: Client) -> None:
         """Look for a client without an interface in the other regions that the HSM's route table leads to."""
-        if any(
-            is_interface_of(client, interface) for interface in self._interfaces.values()
-        ) or self._query_address_subnet(client):
+        has_interface = any(is_interface_of(client, interface) for interface in self._interfaces.values())
+        if has_interface or self._query_address_subnet(client):
             return
         table = self._snapshot.table_of(hsm.subnet) if hsm.subnet else None
         for route in table.routes if table else ():
@@ -232,10 +231,10 @@ class _Round:
         for found in self._snapshot.vpc_attachments or ():
             if found.vpc_id == vpc_id:
                 self._wants.transit_gateway(found.gateway_id, region)
-        for door in site_gateways(self._snapshot, vpc_id):
-            if not door.attachments:
-                self._wants.vpn_gateway_links(door.gateway_id, region)
-            for attachment in door.attachments:
+        for gateway in site_gateways(self._snapshot, vpc_id):
+            if not gateway.attachments:
+                self._wants.vpn_gateway_links(gateway.gateway_id, region)
+            for attachment in gateway.attachments:
                 self._to_site(attachment, region)
 
     def _query_peered_gateways(self, gateway_id: str, region: str) -> None:

@@ -11,16 +11,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
-from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
-from hsmctl.connection import Service
+from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
 
 if TYPE_CHECKING:
-    from hsmctl.host.io.client_hosts import HostConnections
+    from hsmctl.net.io.probe import TlsProber
 
 CONNECT_SECONDS = 30.0
 """Time limit for connecting to one client host, including jump hosts and logins."""
@@ -41,36 +40,38 @@ class NetProbes(Service):
         if not targets:
             return
         with ExitStack() as stack:
-            doors = {
-                client: stack.enter_context(
-                    closing(_HostConnection(self.connection.hosts, client, self.clock, deadline))
-                )
+            hosts = {
+                client: stack.enter_context(closing(_HostConnection(self.connection, client, deadline)))
                 for client in clients
             }
             ask = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
-            yield from ask(doors, targets, deadline)
+            yield from ask(hosts, targets, deadline)
+
+    @property
+    def _prober(self) -> TlsProber:
+        from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
+
+        return self.use(TlsProber)
 
     def _probe_by_channel(
-        self, doors: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
+        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """One probe for each pair."""
-        from hsmctl.net.io.probe import TlsProber
 
         def work(pair: ProbePair) -> ProbeResult:
-            return self.use(TlsProber).probe(doors[pair.client].host(), pair.target, deadline)
+            return self._prober.probe(hosts[pair.client].host(), pair.target, deadline)
 
-        return each(_pairs(tuple(doors), targets), work, clock=self.clock, deadline=deadline)
+        return each(_pairs(tuple(hosts), targets), work, clock=self.clock, deadline=deadline)
 
     def _probe_by_command(
-        self, doors: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
+        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """One command for each client, because sshd limits the sessions of a connection."""
-        from hsmctl.net.io.probe import TlsProber
 
         def work(client: str) -> tuple[ProbeResult, ...]:
-            return self.use(TlsProber).probe_by_command(doors[client].host(), targets, deadline)
+            return self._prober.probe_by_command(hosts[client].host(), targets, deadline)
 
-        for client, outcome in each(tuple(doors), work, clock=self.clock, deadline=deadline):
+        for client, outcome in each(tuple(hosts), work, clock=self.clock, deadline=deadline):
             for place, target in enumerate(targets):
                 yield ProbePair(client, target), outcome if isinstance(outcome, Failed) else Ok(outcome.value[place])
 
@@ -78,10 +79,10 @@ class NetProbes(Service):
 class _HostConnection:
     """The connection to one client host, opened when it is first needed."""
 
-    def __init__(self, hosts: HostConnections, client: str, clock: Clock, deadline: float) -> None:
-        self._hosts = hosts
+    def __init__(self, connection: Connection, client: str, deadline: float) -> None:
+        self._hosts = connection.hosts
         self._client = client
-        self._clock = clock
+        self._clock = connection.clock
         self._deadline = deadline
         self._lock = threading.Lock()
         self._outcome: Outcome[ClientHost] | None = None

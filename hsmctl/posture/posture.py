@@ -5,10 +5,9 @@ It changes nothing and uses no key. A source that fails makes its rules unknown 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, fields
 from datetime import datetime, timedelta
-from functools import partial
 from typing import Any
 
 from hsmctl.access.client_setup import ClientSetups
@@ -22,23 +21,23 @@ from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
-from hsmctl.connection import Connection, Service, is_stored
-from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.key.keys import Keys
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.rules.lint import LintOptions, LintResult
-from hsmctl.net.collect import NetCollector, collect_exposure
+from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.net.rules.exposure import Registered, find_exposure
+from hsmctl.posture.io.batches import in_batches
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
 from hsmctl.posture.rules.backup_rules import newest_first, pending_early
 from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.judge import PostureResult, judge_account, judge_cluster, needed_facts, worst_first
-from hsmctl.posture.rules.snapshot import FACTS, Estate, estate
+from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.cluster_check import ClusterChecks
@@ -46,51 +45,7 @@ from hsmctl.sync.rules.cluster_verdict import judge as judge_evidence
 
 _REGION_SECONDS = 15.0
 _KEY_SECONDS = 30.0
-
-
-def copies_elsewhere(connection: Connection) -> BackupCopies:
-    """Read the backups of all other regions, and keep the copies from this one."""
-    aws, clock, here = connection.aws, connection.clock, connection.account.region
-    others = [region for region in aws.regions() if region != here]
-    found: list[Backup] = []
-    unread: dict[str, str] = {}
-    for region, outcome in each(
-        others,
-        lambda region: aws.plane_in(region, 1).backups(),
-        clock=clock,
-        deadline=clock.monotonic() + _REGION_SECONDS,
-    ):
-        if isinstance(outcome, Failed):
-            unread[region] = str(outcome.error)
-        else:
-            found += [backup for backup in outcome.value if backup.source_region == here]
-    return BackupCopies(copies=tuple(found), unread=unread)
-
-
-def network_access(connection: Connection, cluster: Cluster) -> NetworkAccess:
-    """Find out who can reach a cluster's HSMs, besides the registered clients."""
-    clients = tuple(named_client(entry.source, entry.name) for entry in connection.context.clients if entry.source)
-    families = dict.fromkeys(family for client in clients for family in client.families or (4,))
-    ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
-    found = collect_exposure(connection.use(NetCollector), ends)
-    registered = Registered(clients=ends.clients, hsms=ends.hsms)
-    exposure = find_exposure(found.snapshot, registered, tuple(PORTS), members_known=True)
-    return NetworkAccess(exposure=exposure, snapshot=found.snapshot)
-
-
-def key_check(connection: Connection, cluster: Cluster) -> LintResult:
-    """Check a cluster's keys against the rules for keys. A password is never asked for."""
-    mine = [each for each in connection.replicas(cluster) if each.cluster_id == cluster.cluster_id]
-    if not mine:
-        why = "no token of the context belongs to it"
-        raise Conflict(f"keys of {cluster.cluster_id}", why, "set cluster in [[context.NAME.tokens]]")
-    if not is_stored(connection.login_entry(mine[0]).password):
-        why = "the password of the crypto user would have to be typed"
-        raise Conflict(f"keys of {cluster.cluster_id}", why, "hsmctl key lint, or set password in the context")
-    listing = connection.use(Keys).list(mine, seconds=_KEY_SECONDS)
-    return connection.use(KeyLinter).judge(listing, mine, LintOptions())
-
-
+_CLIENT_SECONDS = 20.0
 _READ_BACKUPS = 5
 """How many of a cluster's newest backups are checked for sharing: each takes a request."""
 _SHARE_FOR_STATUS = 0.5
@@ -127,7 +82,7 @@ class _Query:
     """One fact to read."""
 
     about: str
-    """A cluster's id, the account, or all clusters."""
+    """A cluster's id, or the account."""
     fact: str
     read: Callable[[], Any]
 
@@ -152,9 +107,9 @@ class PostureChecks(Service):
             results=worst_first(results),
         )
 
-    def snapshot(self, options: PostureOptions) -> Estate:
+    def snapshot(self, options: PostureOptions) -> PostureSnapshot:
         """Everything that matters for security; raises the errors of `read`."""
-        return estate(*self.read(options, FACTS))
+        return snapshot_of(*self.read(options, FACTS))
 
     def read(self, options: PostureOptions, needed: frozenset[str]) -> tuple[AccountFacts, tuple[ClusterFacts, ...]]:
         """The facts of these names about the account and its clusters.
@@ -165,10 +120,10 @@ class PostureChecks(Service):
             Conflict: a named cluster does not exist.
         """
         until = self.clock.monotonic() + options.seconds
-        account = self.account.caller().account
         statuses = self.use(StatusChecks).look(
             StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS)
         )
+        account = self.account.caller().account
         read = self._read(statuses, needed, until)
         shared = read.pop(_ACCOUNT)
         now = self.clock.now()
@@ -190,52 +145,60 @@ class PostureChecks(Service):
         self, statuses: Sequence[ClusterStatus], needed: frozenset[str], until: float
     ) -> dict[str, dict[str, Outcome[Any]]]:
         """The facts, by whom they are about."""
-        queries = [*self._of_account(), *(each for one in statuses for each in self._of_cluster(one.cluster))]
-        wanted = [query for query in queries if query.fact in needed]
-        read: dict[str, dict[str, Outcome[Any]]] = {_ACCOUNT: {}, **{one.cluster.cluster_id: {} for one in statuses}}
+        readers = {_ACCOUNT: self._of_account()} | {
+            one.cluster.cluster_id: self._of_cluster(one.cluster) for one in statuses
+        }
+        wanted = [
+            _Query(about, fact, reader)
+            for about in readers
+            for fact, reader in readers[about].items()
+            if fact in needed
+        ]
+        read: dict[str, dict[str, Outcome[Any]]] = {about: {} for about in readers}
         for query, outcome in each(wanted, lambda query: query.read(), clock=self.clock, deadline=until):
             read[query.about][query.fact] = outcome
         return read
 
-    def _of_account(self) -> Iterator[_Query]:
-        yield _Query(_ACCOUNT, "root", self.use(AwsAccountAccess).root)
-        yield _Query(_ACCOUNT, "users", self.use(AwsAccountAccess).users)
-        yield _Query(_ACCOUNT, "principals", self.use(AwsAccountAccess).principals)
-        yield _Query(_ACCOUNT, "host_roles", lambda: self.use(AwsAccountAccess).host_roles(tuple(self._instances)))
-        yield _Query(_ACCOUNT, "trails", self.use(AwsAccountRecords).trails)
-        yield _Query(_ACCOUNT, "alarms", self.use(AwsAccountRecords).alarms)
-        yield _Query(_ACCOUNT, "copies", partial(copies_elsewhere, self.connection))
-        yield _Query(_ACCOUNT, "stores", self.use(AwsKeyStores).all)
-        yield _Query(_ACCOUNT, "watches", self.use(AwsAccountRecords).watches)
-        yield _Query(_ACCOUNT, "backups", self.plane.backups)
-        yield _Query(_ACCOUNT, "subnets", self.use(AwsVpcSettings).subnets)
-        yield _Query(_ACCOUNT, "flow_logs", self.use(AwsVpcSettings).flow_logs)
-        yield _Query(_ACCOUNT, "api_endpoints", self.use(AwsVpcSettings).api_endpoints)
+    def _of_account(self) -> Mapping[str, Callable[[], object]]:
+        """How each fact about the account and the region is read."""
+        iam, records, vpcs = self.use(AwsAccountAccess), self.use(AwsAccountRecords), self.use(AwsVpcSettings)
+        return {
+            "root": iam.root,
+            "users": iam.users,
+            "principals": iam.principals,
+            "host_roles": lambda: iam.host_roles(tuple(self._instances)),
+            "trails": records.trails,
+            "alarms": records.alarms,
+            "copies": self._copies_elsewhere,
+            "stores": self.use(AwsKeyStores).all,
+            "watches": records.watches,
+            "backups": self.plane.backups,
+            "subnets": vpcs.subnets,
+            "flow_logs": vpcs.flow_logs,
+            "api_endpoints": vpcs.api_endpoints,
+        }
 
-    def _of_cluster(self, cluster: Cluster) -> Iterator[_Query]:
-        name = cluster.cluster_id
-        yield _Query(
-            name,
-            "policies",
-            lambda: judge_evidence(
+    def _of_cluster(self, cluster: Cluster) -> Mapping[str, Callable[[], object]]:
+        """How each fact about a cluster is read."""
+        return {
+            "policies": lambda: judge_evidence(
                 ClusterChecks(self.connection, login=self.connection.stored_login).policies(cluster)
             ),
-        )
-        yield _Query(name, "network", lambda: network_access(self.connection, cluster))
-        yield _Query(name, "sharing", lambda: self._sharing(cluster))
-        yield _Query(name, "customer_ca", lambda: self.use(FileCustomerCa).located(cluster))
-        yield _Query(name, "audit_log", lambda: self.use(AwsAccountRecords).audit_log(name))
-        yield _Query(name, "keys", lambda: key_check(self.connection, cluster))
-        yield _Query(name, "clients", lambda: self._check_clients(cluster))
-        yield _Query(name, "audit_entries", lambda: self._audit_entries(cluster))
-
-    def _audit_entries(self, cluster: Cluster) -> Mapping[str, Sequence[AuditEntry]]:
-        name, now = cluster.cluster_id, self.clock.now()
-        since = now - timedelta(days=1)
-        return {
-            hsm: self.use(AwsAuditLog).entries(name, hsm, since, now).entries
-            for hsm in self.use(AwsAuditLog).streams(name, since)
+            "network": lambda: self._network_access(cluster),
+            "sharing": lambda: self._sharing(cluster),
+            "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
+            "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
+            "keys": lambda: self._check_keys(cluster),
+            "clients": lambda: dict(self.use(ClientSetups).check(cluster, (), seconds=_CLIENT_SECONDS)),
+            "audit_entries": lambda: self._audit_entries(cluster.cluster_id),
         }
+
+    def _audit_entries(self, cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:
+        log, now = self.use(AwsAuditLog), self.clock.now()
+        since = now - timedelta(days=1)
+        hsms = tuple(log.streams(cluster_id, since))
+        found = in_batches(self.connection, hsms, lambda hsm: log.entries(cluster_id, hsm, since, now).entries)
+        return dict(zip(hsms, found, strict=True))
 
     @property
     def _instances(self) -> Mapping[str, str]:
@@ -246,14 +209,52 @@ class PostureChecks(Service):
         known = self.plane.backups(cluster.cluster_id)
         found = [backup for backup in newest_first(known, cluster, BackupState.READY) if backup.arn]
         newest = found[:_READ_BACKUPS]
-        accounts = {backup.backup_id: shared_with(self.use(AwsBackups).policy(backup.arn)) for backup in newest}
+        policies = in_batches(self.connection, [backup.arn for backup in newest], self.use(AwsBackups).policy)
+        accounts = {backup.backup_id: shared_with(policy) for backup, policy in zip(newest, policies, strict=True)}
         marked = (*(each for each in found if each.never_expires), *pending_early(known, cluster, self.clock.now()))
         return BackupSharing(accounts=accounts, total=len(found), marked=marked)
 
-    def _check_clients(self, cluster: Cluster) -> Mapping[str, Outcome[tuple[ClientFinding, ...]]]:
-        return dict(self.use(ClientSetups).check(cluster, (), seconds=20))
+    def _copies_elsewhere(self) -> BackupCopies:
+        """Read the backups of all other regions, and keep the copies from this one."""
+        here = self.account.region
+        others = [region for region in self.aws.regions() if region != here]
+        found: list[Backup] = []
+        unread: dict[str, str] = {}
+        for region, outcome in each(
+            others,
+            lambda region: self.aws.plane_in(region, 1).backups(),
+            clock=self.clock,
+            deadline=self.clock.monotonic() + _REGION_SECONDS,
+        ):
+            if isinstance(outcome, Failed):
+                unread[region] = str(outcome.error)
+            else:
+                found += [backup for backup in outcome.value if backup.source_region == here]
+        return BackupCopies(copies=tuple(found), unread=unread)
+
+    def _network_access(self, cluster: Cluster) -> NetworkAccess:
+        """Find out who can reach a cluster's HSMs, besides the registered clients."""
+        clients = tuple(named_client(entry.source, entry.name) for entry in self.context.clients if entry.source)
+        families = dict.fromkeys(family for client in clients for family in client.families or (4,))
+        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
+        found = self.use(NetCollector).collect_exposure(ends)
+        registered = Registered(clients=ends.clients, hsms=ends.hsms)
+        exposure = find_exposure(found.snapshot, registered, tuple(PORTS), members_known=True)
+        return NetworkAccess(exposure=exposure, snapshot=found.snapshot)
+
+    def _check_keys(self, cluster: Cluster) -> LintResult:
+        """Check a cluster's keys against the rules for keys. A password is never asked for."""
+        mine = [each for each in self.connection.replicas(cluster) if each.cluster_id == cluster.cluster_id]
+        if not mine:
+            why = "no token of the context belongs to it"
+            raise Conflict(f"keys of {cluster.cluster_id}", why, "set cluster in [[context.NAME.tokens]]")
+        if not is_stored(self.connection.login_entry(mine[0]).password):
+            why = "the password of the crypto user would have to be typed"
+            raise Conflict(f"keys of {cluster.cluster_id}", why, "hsmctl key lint, or set password in the context")
+        listing = self.use(Keys).list(mine, seconds=_KEY_SECONDS)
+        return self.use(KeyLinter).judge(listing, mine, LintOptions())
 
 
-def _known(facts: type, read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:
+def _known(facts: type[AccountFacts | ClusterFacts], read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:
     """The facts that this class has."""
-    return {name: outcome for name, outcome in read.items() if name in facts.__slots__}  # type: ignore[attr-defined]
+    return {name: outcome for name, outcome in read.items() if name in {each.name for each in fields(facts)}}

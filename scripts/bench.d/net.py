@@ -13,7 +13,7 @@ from pathlib import Path
 from measuring import HSMCTL, IMPORT_CLICK, ROOT, median, run, scratch_lab, show, show_growth
 
 sys.path.append(str(ROOT / "tests"))
-from support.net.connectivity import estate, row
+from support.net.connectivity import large_network, row
 
 ROUNDS, PAIRS_OF_A_CLIENT = 7, 32 * 3
 
@@ -21,9 +21,9 @@ ROUNDS, PAIRS_OF_A_CLIENT = 7, 32 * 3
 def main() -> None:
     print("net explain of 1,920 pairs (goal 6 x import click)")
     with tempfile.TemporaryDirectory(prefix="hsmctl-bench-") as folder:
-        file = Path(folder) / "estate.json"
+        file = Path(folder) / "network.json"
         for form in ("table", "nagios", "json"):
-            beside_click(f"-o {form}", [*explaining(file, estate()), "-o", form])
+            beside_click(f"-o {form}", [*explaining(file, large_network()), "-o", form])
         beside_click("every pair blocked", explaining(file, blocked()), code=1)
         costs = []
         for clients in (209, 2_090):
@@ -50,7 +50,7 @@ def beside_click(what: str, command: list[object], code: int = 0) -> None:
 
 
 def blocked() -> dict:
-    document = estate()
+    document = large_network()
     for group in document["snapshot"]["SecurityGroups"]:
         group["IpPermissions"] = []
     return document
@@ -58,7 +58,7 @@ def blocked() -> dict:
 
 def with_clients(count: int) -> dict:
     """The network with so many clients, in a subnet that is large enough."""
-    document = estate()
+    document = large_network()
     model, names = row(document, "NetworkInterfaces", "eni-c"), [f"eni-m{number}" for number in range(count)]
     row(document, "Subnets", model["SubnetId"])["CidrBlock"] = "10.1.128.0/20"
     document["snapshot"]["NetworkInterfaces"] += [

@@ -15,7 +15,7 @@ from hsmctl.base.settings import Context
 from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
-from hsmctl.net.io.answer_cache import FileNetworkCache
+from hsmctl.net.io.answer_cache import NetworkCache
 from hsmctl.net.rules.aws_query import NetworkKind
 
 NAME = "transit-vpn"
@@ -32,7 +32,7 @@ class Runs:
         self.reader = SnapshotNetwork(self.document["snapshot"], self.clock)
 
     def service(self) -> NetCollector:
-        return collector(self.reader, FileNetworkCache(self.path, self.clock), self.clock)
+        return collector(self.reader, NetworkCache(self.path, self.clock), self.clock)
 
     def collect(self, service: NetCollector | None = None, *, fresh: bool = False) -> Collection:
         ends = Endpoints(cluster=cluster_of(self.document), clients=load(self.document).clients)
@@ -106,7 +106,7 @@ def test_only_the_owner_can_read_the_file_and_old_answers_are_dropped(runs: Runs
     assert runs.path.stat().st_mode & 0o777 == 0o600
     assert runs.path.parent.stat().st_mode & 0o777 == 0o700
     runs.clock.sleep(61)
-    FileNetworkCache(runs.path, runs.clock).keep({})
+    NetworkCache(runs.path, runs.clock).keep({})
     assert json.loads(runs.path.read_bytes())["answers"] == {}
 
 

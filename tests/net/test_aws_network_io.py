@@ -27,7 +27,7 @@ from hsmctl.aws.session import Aws, ControlPlane
 from hsmctl.base.secret import Secret
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
-from hsmctl.net.io.answer_cache import FileNetworkCache
+from hsmctl.net.io.answer_cache import NetworkCache
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.aws_operations import MAX_VALUES, OPERATIONS, AwsOperation
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
@@ -295,7 +295,7 @@ def test_planted_secrets_never_appear(name: str, aws: Aws, tmp_path: Path, caplo
     found_clients = {service: planted.serve(aws.client(service, REGION)) for service in ("ec2", "directconnect")}
     clock = FakeClock()
     reader = AwsNetwork(with_clients(lambda service, _: found_clients[service], clock=clock))
-    cache = FileNetworkCache(tmp_path / "network.json", clock)
+    cache = NetworkCache(tmp_path / "network.json", clock)
     known = cluster(aws, planted)
     found = collector(reader, cache, clock).collect(Endpoints(cluster=known, clients=load(planted.document).clients))
     assert len(planted.secrets) > 20

@@ -249,3 +249,16 @@ def test_a_collection_needs_a_client_and_an_hsm() -> None:
     with pytest.raises(Conflict, match="none"):
         collector(reader).collect(replace(ends, cluster=replace(ends.cluster, hsms=())))
     assert reader.calls == 0
+
+
+def test_clients_in_the_vpc_of_the_hsms_take_two_answers_in_turn() -> None:
+    document = scenario("same-vpc")
+    the_rest = threading.Barrier(len(ALWAYS) - 1)
+
+    class InRounds(SnapshotNetwork):
+        def read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
+            if query.kind is not NetworkKind.INTERFACES:
+                the_rest.wait(10)
+            return super().read(query)
+
+    assert collected(document, InRounds(document["snapshot"])).calls == len(ALWAYS)

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 from support.net.collected_networks import ALWAYS, answers, collect, kinds
 from support.net.connectivity import Document, codes, scenario
-from support.net.network_world import REGION, SnapshotNetwork, collected
-from support.world import FakeClock, NoCache
+from support.net.network_world import REGION, SnapshotNetwork, collected, collector
 
 from hsmctl.net.answers import CollectedAnswers
 from hsmctl.net.explain import explain, load
@@ -90,7 +89,8 @@ def test_each_address_family_uses_its_own_routes() -> None:
 
 def test_a_vpc_found_later_is_requested_together_with_earlier_ones() -> None:
     reader = SnapshotNetwork(scenario("peering")["snapshot"])
-    gathering = CollectedAnswers(reader=reader, cache=NoCache(), clock=FakeClock(), scope="", deadline=60, fresh=False)
+    connection = collector(reader).connection
+    gathering = CollectedAnswers(connection, connection.account.caller(), fresh=False)
     early = {(NetworkKind.PEERINGS, REGION, SelectBy.BETWEEN_VPCS, vpc_id) for vpc_id in ("vpc-h", "vpc-x")}
     gathering.ask(early)
     gathering.ask(early | {(NetworkKind.PEERINGS, REGION, SelectBy.BETWEEN_VPCS, "vpc-c")})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from support.net.connectivity import NAMES, ask, codes, deciding, estate, finding, scenario
+from support.net.connectivity import NAMES, ask, codes, deciding, finding, large_network, scenario
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.net.explain import explain, load
@@ -193,7 +193,7 @@ def test_a_detached_cluster_group_is_a_warning() -> None:
 
 
 def test_32_hsms_and_20_clients_are_checked() -> None:
-    report = explain(load(estate()))
+    report = explain(load(large_network()))
     assert len(report.pairs) == 32 * 20 * 3
     assert {pair.verdict for pair in report.pairs} == {NetVerdict.REACHABLE}
 

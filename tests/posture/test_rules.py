@@ -37,7 +37,7 @@ from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, judge_account, judge_cluster
 from hsmctl.posture.rules.key_rules import KEY_RULES
 from hsmctl.posture.rules.observation import PostureOutcome
-from hsmctl.posture.rules.snapshot import estate
+from hsmctl.posture.rules.snapshot import snapshot_of
 from hsmctl.posture.rules.snapshot_change import differences, not_compared
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
@@ -336,6 +336,8 @@ def test_a_deleted_copy_is_no_copy():
 
 def test_users_behind_a_silent_client_host_have_not_been_removed():
     silent = report(users=None, values=None, enforcement="", failures={EvidenceLevel.HOST: "app1 is down"})
-    old, new = (estate(ACCOUNT_WELL, [each]) for each in (CLUSTER_WELL, replace(CLUSTER_WELL, policies=Ok(silent))))
+    old, new = (
+        snapshot_of(ACCOUNT_WELL, [each]) for each in (CLUSTER_WELL, replace(CLUSTER_WELL, policies=Ok(silent)))
+    )
     assert differences(old, new) == ()
     assert f"user of {CLUSTER}: app1 is down" in not_compared(old, new)

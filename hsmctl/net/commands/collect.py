@@ -22,7 +22,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import MissingData
-from hsmctl.net.collect import Collection, NetCollector, collect_exposure
+from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.commands import options as ask
 
 _SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=True)
@@ -102,7 +102,7 @@ def collect(
     ends, _ = ask.endpoints_of(session, here, question)
     if exposure:
         port = ports[0] if ports else PORTS[0]
-        found = collect_exposure(session.connection.use(NetCollector), ends, port=port, hsm_id=hsm, fresh=fresh)
+        found = session.connection.use(NetCollector).collect_exposure(ends, port=port, hsm_id=hsm, fresh=fresh)
     else:
         found = ask.collect_snapshot(session, ends, question)
     write_output(file, _SNAPSHOT, json.dumps(found.document, indent=1).encode() + b"\n")

@@ -18,7 +18,7 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.collect import NetCollector, collect_exposure
+from hsmctl.net.collect import NetCollector
 from hsmctl.net.commands import options as ask
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
@@ -137,7 +137,7 @@ def _from_file(question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
 def _from_aws(session: Session, question: ask.NetOptions) -> tuple[ask.LoadedInquiry, bool]:
     cluster = ask.cluster_of(session, question)
     ends, names = ask.endpoints_of(session, cluster, ask.NetOptions(), also=question.words)
-    found = collect_exposure(session.connection.use(NetCollector), ends, fresh=question.fresh)
+    found = session.connection.use(NetCollector).collect_exposure(ends, fresh=question.fresh)
     inquiry = Inquiry(
         snapshot=found.snapshot,
         clients=ends.clients,

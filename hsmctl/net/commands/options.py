@@ -6,26 +6,23 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import click
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.view import View
 from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.collect import NetCollector
+from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.rules.endpoint import Client, named_client
-
-if TYPE_CHECKING:
-    from hsmctl.base.settings_entries import ClientEntry
-    from hsmctl.net.collect import Collection
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])

@@ -267,16 +267,16 @@ def probe(
     question = ask.NetOptions(cluster=cluster, words=words, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh)
     clients = _clients(session, words, local=local)
     if from_snapshot:
-        estate, static, warnings = _from_file(session, question)
+        probed, static, warnings = _from_file(session, question)
     else:
-        estate, static, warnings = _from_aws(session, question, clients, _PART_FOR_AWS * deadline)
-    targets = probe_targets(estate, question.ports or ())
+        probed, static, warnings = _from_aws(session, question, clients, _PART_FOR_AWS * deadline)
+    targets = probe_targets(probed, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
     left = max(min(deadline, 1.0), deadline - session.age())
     rows = _probe_all(session, clients, targets, static, (ProbeMethod(method), left))
     document = probe_document(rows)
-    return session.show(PROBE, document, region=estate.region or None, warnings=warnings, code=document.exit)
+    return session.show(PROBE, document, region=probed.region or None, warnings=warnings, code=document.exit)
 
 
 def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[str, ...]:
@@ -305,27 +305,27 @@ def _from_file(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The HSMs in a snapshot, and the verdicts for its clients."""
     inquiry = ask.from_file(replace(question, words=())).inquiry
-    estate = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
+    cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
     asked = replace(inquiry, ports=question.ports or inquiry.ports, families=(4, 6), asked=None)
-    return estate, _by_client_name(session, explain(asked).pairs), ()
+    return cluster, _by_client_name(session, explain(asked).pairs), ()
 
 
 def _from_aws(
     session: Session, question: ask.NetOptions, clients: Sequence[str], seconds: float
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
-    estate = ask.cluster_of(session, question)
+    cluster = ask.cluster_of(session, question)
     sources = [entry.name for entry in session.connection.context.clients if entry.source and entry.name in clients]
     if not sources:
-        return estate, {}, ()
+        return cluster, {}, ()
     try:
         with stopped_after(seconds - session.age()):
-            ends, _ = ask.endpoints_of(session, estate, replace(question, words=tuple(sources), family="both"))
+            ends, _ = ask.endpoints_of(session, cluster, replace(question, words=tuple(sources), family="both"))
             inquiry = load(ask.collect_snapshot(session, ends, question).document)
     except HsmctlError as error:
-        return estate, {}, (f"no static analysis: {error}",)
+        return cluster, {}, (f"no static analysis: {error}",)
     asked = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
-    return estate, _by_client_name(session, explain(asked).pairs), ()
+    return cluster, _by_client_name(session, explain(asked).pairs), ()
 
 
 def _by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:

@@ -12,34 +12,20 @@ from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.private_files import write_private
 from hsmctl.connection import Connection
 from hsmctl.net.rules.aws_query import MAX_AGE, NetworkAnswer
 
-
-class NetworkCache(Protocol):
-    """Answers of earlier runs, for as long as they are young; it holds nothing secret."""
-
-    def answer(self, key: str) -> NetworkAnswer | None:
-        """What was kept under the key, whatever its age."""
-        ...
-
-    def keep(self, answers: Mapping[str, NetworkAnswer]) -> None:
-        """Hold these for the next run and forget the outdated."""
-        ...
-
-
 _FORMAT = 1
 
 
-class FileNetworkCache:
-    """ports.NetworkCache in one file. It is read once per run; if two runs write, the last one wins."""
+class NetworkCache:
+    """Answers of earlier runs in one file. It is read once per run; if two runs write, the last one wins."""
 
     def __init__(self, path: Path, clock: Clock) -> None:
-        """Store the path; the file is read at the first lookup."""
         self._path = path
         self._clock = clock
 
@@ -69,17 +55,6 @@ class FileNetworkCache:
             return {}
 
 
-class NoNetworkCache:
-    """ports.NetworkCache that stores nothing: for the lab, which answers fast and whose network changes often."""
-
-    def answer(self, key: str) -> NetworkAnswer | None:  # noqa: ARG002 - the port's signature
-        """Always None."""
-        return None
-
-    def keep(self, answers: Mapping[str, NetworkAnswer]) -> None:
-        """Do nothing."""
-
-
 def _read(entry: Mapping[str, Any]) -> NetworkAnswer:
     """Convert a stored answer; raises an error if it has another format."""
     rows, fetched_at = entry["rows"], datetime.fromisoformat(entry["fetched_at"])
@@ -88,9 +63,9 @@ def _read(entry: Mapping[str, Any]) -> NetworkAnswer:
     return NetworkAnswer(rows=tuple(rows), fetched_at=fetched_at)
 
 
-def network_cache(connection: Connection) -> NetworkCache:
+def network_cache(connection: Connection) -> NetworkCache | None:
     """Network configurations read lately; none for the lab, whose network changes on command."""
     if connection.in_lab:
-        return NoNetworkCache()
+        return None
     name = f"network-{connection.context.account_id or 'default'}.json"
-    return FileNetworkCache(connection.settings.state_folder / name, connection.clock)
+    return NetworkCache(connection.settings.state_folder / name, connection.clock)

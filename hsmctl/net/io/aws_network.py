@@ -1,7 +1,7 @@
 """Read descriptions of AWS networks from EC2 and Direct Connect, without any secrets.
 
 This module calls the describe_* operations page by page and counts the requests. It keeps only the fields that
-`network_source` names, and does not interpret them.
+`aws_operations` names, and does not interpret them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _TOKENS = ("NextToken", "nextToken")
 
 
 class AwsNetwork(Service):
-    """ports.NetworkReader over EC2 and Direct Connect; several threads may read at once."""
+    """EC2 and Direct Connect; several threads may read at once."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)

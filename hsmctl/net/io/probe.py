@@ -43,7 +43,7 @@ _PATIENCE = Patience()
 
 
 class TlsProber:
-    """ports.Prober."""
+    """Probes an HSM's port through a client host."""
 
     @classmethod
     def of(cls, connection: Connection) -> Self:

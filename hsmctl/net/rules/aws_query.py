@@ -16,7 +16,7 @@ JsonObject = Mapping[str, object]
 
 
 class NetworkKind(StrEnum):
-    """Kinds of objects; the values are the sections of a snapshot (`net_snapshot`)."""
+    """Kinds of objects; the values are the sections of a snapshot."""
 
     VPCS = "Vpcs"
     SUBNETS = "Subnets"

@@ -106,18 +106,18 @@ def find_exposure(
     for hsm in registered.hsms:
         if not hsm.eni_id:
             continue  # an HSM without an interface cannot be reached
-        door = _allowed_sources(snapshot, hsm, ports)
-        gaps += door.gaps
-        if door.member_ids and not members_known:
+        allowed = _allowed_sources(snapshot, hsm, ports)
+        gaps += allowed.gaps
+        if allowed.member_ids and not members_known:
             gaps.append(
                 not_read(
                     "NetworkInterfaces",
-                    f"the list of interfaces with {', '.join(sorted(door.member_ids))}",
+                    f"the list of interfaces with {', '.join(sorted(allowed.member_ids))}",
                     Direction.FORWARD,
                 )
             )
         question = Question(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
-        for source, pairs in _check_sources(snapshot, registered, door, prefixes, question, gaps):
+        for source, pairs in _check_sources(snapshot, registered, allowed, prefixes, question, gaps):
             found.setdefault(source, []).extend(pair for pair in pairs if pair.verdict is not NetVerdict.BLOCKED)
     opened = [_access_found(snapshot, registered, source, pairs) for source, pairs in sorted(found.items()) if pairs]
     return Exposure(opened=tuple(opened), gaps=tuple(dict.fromkeys(gaps)))
@@ -125,10 +125,10 @@ def find_exposure(
 
 def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> tuple[Client, ...]:
     """Everything that the HSMs' security groups allow, as clients whose paths must be collected too."""
-    doors = [_allowed_sources(snapshot, hsm, ports) for hsm in registered.hsms if hsm.eni_id]
-    cidrs = collapse(cidr for door in doors for cidr in door.cidrs)
+    by_hsm = [_allowed_sources(snapshot, hsm, ports) for hsm in registered.hsms if hsm.eni_id]
+    cidrs = collapse(cidr for allowed in by_hsm for cidr in allowed.cidrs)
     ranges = [Client(kind=ClientKind.CIDR, name=str(cidr), cidr=cidr) for cidr in cidrs]
-    member_ids = frozenset(group_id for door in doors for group_id in door.member_ids)
+    member_ids = frozenset(group_id for allowed in by_hsm for group_id in allowed.member_ids)
     members = [Client(kind=ClientKind.ENI, name=each.id) for each in _members(snapshot, registered, member_ids)]
     return (*ranges, *members)
 
@@ -171,14 +171,14 @@ def _opens_ports(rule: Permission, ports: Iterable[int]) -> bool:
 def _check_sources(
     snapshot: Snapshot,
     registered: Registered,
-    door: _AllowedSources,
+    allowed: _AllowedSources,
     prefixes: Sequence[Cidr],
     question: Question,
     gaps: list[NetFinding],
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Check every allowed source; yields it with its results."""
     boundaries = [*snapshot.prefixes(), *(cidr for subnet in snapshot.subnets.values() for cidr in subnet.cidrs)]
-    for cidr in door.cidrs:
+    for cidr in allowed.cidrs:
         try:
             parts = split_range(cidr, boundaries)
         except TooFragmentedError:
@@ -188,7 +188,7 @@ def _check_sources(
             if not any(own.covers(part) for own in prefixes):
                 gaps.extend(_unread_subnets(snapshot, part))
                 yield from _check_range(snapshot, part, replace(question, family=part.family))
-    for interface in _members(snapshot, registered, door.member_ids):
+    for interface in _members(snapshot, registered, allowed.member_ids):
         source = AccessSource(kind=AccessSourceKind.INTERFACE, name=interface.id, place=interface.subnet_id)
         client = Client(kind=ClientKind.ENI, name=interface.id)
         for family in {address.family for address in interface.addresses}:

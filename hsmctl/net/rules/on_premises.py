@@ -1,6 +1,6 @@
 """The gateways between AWS and on-premises networks, and the links behind a gateway, of which one must work.
 
-`net_link` checks each link; the results are combined here. No AWS API shows what happens on the customer's side.
+`on_premises_link` checks each link; the results are combined here. No AWS API shows the customer's side.
 """
 
 from __future__ import annotations
@@ -100,31 +100,31 @@ def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
     return (*own, *shared)
 
 
-def links_of(snapshot: Snapshot, door: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
+def links_of(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
     """Check the links of a gateway for packets between this on-premises address and this HSM."""
-    if not door.attachments:
+    if not gateway.attachments:
         links, gaps = (
-            tuple(_links_of_vgw(snapshot, door.gateway_id, site, hsm)),
-            tuple(_unread_links(snapshot, door.gateway_id)),
+            tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm)),
+            tuple(_unread_links(snapshot, gateway.gateway_id)),
         )
-        return SiteLinks(links, gaps if links or gaps else (_no_link(snapshot, door.gateway_id),))
-    unread = tuple(found for each in door.attachments for found in _unread_behind(snapshot, each))
+        return SiteLinks(links, gaps if links or gaps else (_no_link(snapshot, gateway.gateway_id),))
+    unread = tuple(found for each in gateway.attachments for found in _unread_behind(snapshot, each))
     return SiteLinks(
-        tuple(link for each in door.attachments for link in _links_of_attachment(snapshot, each, site, hsm)), unread
+        tuple(link for each in gateway.attachments for link in _links_of_attachment(snapshot, each, site, hsm)), unread
     )
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
     """Why a route table has no route to an on-premises network: no gateway, no working link, or no propagation."""
-    doors = site_gateways(snapshot, table.vpc_id)
-    vgw = next((door for door in doors if not door.attachments), None)
+    gateways = site_gateways(snapshot, table.vpc_id)
+    vgw = next((gateway for gateway in gateways if not gateway.attachments), None)
     if vgw is not None:
         links = links_of(snapshot, vgw, site, hsm)
         if not links.usable:
             return links.weigh(Direction.RETURN)
         on = vgw.gateway_id in table.propagating
         return () if on else (_propagation_off(vgw.gateway_id, table.id, site),)
-    if doors:
+    if gateways:
         return ()
     if snapshot.vpn_gateways is None:
         return (not_read("VpnGateways", f"the virtual private gateway of {table.vpc_id}", Direction.RETURN),)

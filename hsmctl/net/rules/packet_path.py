@@ -104,14 +104,14 @@ class PacketPath:
         if self.references.ingress is True:
             self.references = identity
 
-    def follow_links(self, door: SiteGateway) -> None:
+    def follow_links(self, gateway: SiteGateway) -> None:
         """Leave or enter AWS through the links of a gateway."""
-        self.site_gateway = door
+        self.site_gateway = gateway
         ends = (self.flow.source, self.destination)
         site, hsm = ends[::-1] if self.flow.source.vpc_id else ends
-        links = links_of(self.snapshot, door, site, hsm)
+        links = links_of(self.snapshot, gateway, site, hsm)
         best = links.best
-        self.add_hop(best.kind if best else HopKind.VPN, best.id if best else f"links of {door.gateway_id}")
+        self.add_hop(best.kind if best else HopKind.VPN, best.id if best else f"links of {gateway.gateway_id}")
         self.add_findings(*links.weigh(self.direction))
 
     @property

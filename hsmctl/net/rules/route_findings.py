@@ -216,8 +216,11 @@ def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
     """What connects this VPC with the destination, as the target of the missing route, or None."""
     snapshot, other = path.snapshot, path.destination.vpc_id
     if not other:
-        doors = site_gateways(snapshot, vpc_id)
-        flags = (("--transit-gateway-id" if door.attachments else "--gateway-id", door.gateway_id) for door in doors)
+        gateways = site_gateways(snapshot, vpc_id)
+        flags = (
+            ("--transit-gateway-id" if gateway.attachments else "--gateway-id", gateway.gateway_id)
+            for gateway in gateways
+        )
         return next(flags, None)
     for peering in (snapshot.peerings or {}).values():
         if peering.status == "active" and peering.joins(vpc_id, other):

@@ -1,7 +1,7 @@
 """A snapshot: the describe_* answers of one collection, parsed and stored by id.
 
 A section that is null or absent was not read. An empty section was read and has no objects. That is why the rules
-check `snapshot.vpns is None` before they conclude anything from a missing object. `net_gap` lists the sections;
+check `snapshot.vpns is None` before they conclude anything from a missing object. `missing_data` lists the sections;
 `DxConnections` and `VifRoutes` are optional.
 """
 

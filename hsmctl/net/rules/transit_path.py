@@ -60,10 +60,10 @@ def from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[Subnet,
     return _follow(path, gateway_id, near.id, _Entrance(near, subnet.zone))
 
 
-def from_site(path: PacketPath, door: SiteGateway) -> tuple[Subnet, ...]:
+def from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
     """The subnets in which a packet from a site may come out; empty if it reaches no VPC."""
-    path.add_hop(HopKind.TRANSIT_GATEWAY, door.gateway_id, via=True)
-    return _follow(path, door.gateway_id, door.attachments[0].id, _Entrance())
+    path.add_hop(HopKind.TRANSIT_GATEWAY, gateway.gateway_id, via=True)
+    return _follow(path, gateway.gateway_id, gateway.attachments[0].id, _Entrance())
 
 
 def _cross_into(path: PacketPath, near: VpcAttachment, subnet: Subnet) -> NetFinding | None:

@@ -50,11 +50,11 @@ def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
 
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
     """The path of a packet from an on-premises network: through the gateway that the reply uses, else the best one."""
-    doors = (reply.site_gateway,) if reply.site_gateway else site_gateways(snapshot, flow.destination.vpc_id)
-    if not doors:
+    gateways = (reply.site_gateway,) if reply.site_gateway else site_gateways(snapshot, flow.destination.vpc_id)
+    if not gateways:
         return _no_way_in(snapshot, flow, reply)
     order = list(NetVerdict)
-    trails = [_through_gateway(snapshot, flow, door) for door in doors]
+    trails = [_through_gateway(snapshot, flow, gateway) for gateway in gateways]
     return min(trails, key=lambda path: order.index(verdict_of(path.findings)))
 
 
@@ -79,14 +79,14 @@ def _no_way_in(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> Packe
     return path
 
 
-def _through_gateway(snapshot: Snapshot, flow: PacketFlow, door: SiteGateway) -> PacketPath:
+def _through_gateway(snapshot: Snapshot, flow: PacketFlow, gateway: SiteGateway) -> PacketPath:
     path = PacketPath(snapshot, flow)
-    path.follow_links(door)
-    if door.attachments:
-        _come_out(path, from_site(path, door))
+    path.follow_links(gateway)
+    if gateway.attachments:
+        _come_out(path, from_site(path, gateway))
     else:
-        path.add_hop(HopKind.VPN_GATEWAY, door.gateway_id, via=True)
-        _come_in(path, door.gateway_id)
+        path.add_hop(HopKind.VPN_GATEWAY, gateway.gateway_id, via=True)
+        _come_in(path, gateway.gateway_id)
     return path
 
 

@@ -245,6 +245,23 @@ VIEW: View[PostureShown] = View(
 )
 
 
+posture_timeout = click.option(
+    "--timeout",
+    "deadline",
+    cls=TimeLimit,
+    type=Seconds(),
+    default="60s",
+    show_default=True,
+    help="Time limit; what is missing then is unknown.",
+)
+
+
+def posture_checks(session: Session) -> PostureChecks:
+    """The service, for a command that asks AWS for the caller and the clusters only once."""
+    session.account()
+    return session.connection.use(PostureChecks)
+
+
 @verb(
     "check",
     "hsmctl -c prod posture check",
@@ -262,15 +279,7 @@ VIEW: View[PostureShown] = View(
     type=click.Choice(list(EVERY_RULE)),
     help="Check only this rule, such as NW-01. Can be repeated.",
 )
-@click.option(
-    "--timeout",
-    "deadline",
-    cls=TimeLimit,
-    type=Seconds(),
-    default="60s",
-    show_default=True,
-    help="Time limit; what is missing then is unknown.",
-)
+@posture_timeout
 def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], deadline: float) -> int:
     """Check clusters, their users, keys, backups and network, and the AWS account, against the rules of auditors.
 
@@ -279,7 +288,7 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
 
     Exit code 1: a rule of severity medium or higher is broken. 6: something is unknown.
     """
-    report = session.connection.use(PostureChecks).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
+    report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)
     view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: _ocsf})
     return session.show(view, shown, region=shown.region, code=shown.exit)

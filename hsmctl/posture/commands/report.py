@@ -13,15 +13,16 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, FileKind, check_outputs, write_output
 from hsmctl.base.secret import Prompt, PromptKind
-from hsmctl.base.text_file import read_bytes
+from hsmctl.base.text_file import decoded, read_bytes
 from hsmctl.cli.output import USUAL
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Shared, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Level, Page, View
-from hsmctl.posture.commands.check import document
-from hsmctl.posture.commands.snapshot import posture_timeout
-from hsmctl.posture.posture import PostureChecks, PostureOptions
+from hsmctl.posture.commands.check import document, posture_checks, posture_timeout
+from hsmctl.posture.io.html_report import html_report
+from hsmctl.posture.io.pdf import pdf
+from hsmctl.posture.posture import PostureOptions
 
 _FORMATS = (".html", ".pdf")
 _MOST_BYTES = 256 * 1024 * 1024
@@ -100,17 +101,13 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
 
     The signature goes to FILE.sig, the key that verifies it to FILE.pem. Exit code as posture check.
     """
-    from hsmctl.posture.io.html_report import html_report
-
     if file.suffix.lower() not in _FORMATS:
         raise UsageError(str(file), "a report is a .html or .pdf file", "--out report.html")
     kind = _REPORT if key is None else _SIGNED
     check_outputs((file, kind))
-    found = session.connection.use(PostureChecks).check(PostureOptions(ids=clusters, seconds=deadline))
+    found = posture_checks(session).check(PostureOptions(ids=clusters, seconds=deadline))
     data = html_report(found).encode()
     if file.suffix.lower() == ".pdf":
-        from hsmctl.posture.io.pdf import pdf
-
         data = pdf(data.decode())
     signature = None if key is None else _signed(session, data, key)
     write_output(file, kind, data)
@@ -142,7 +139,6 @@ def verify(session: Session, file: Path, key: Path | None, signature: Path | Non
 
     The same with OpenSSL: openssl dgst -sha256 -verify report.html.pem -signature report.html.sig report.html
     """
-    from hsmctl.base.text_file import decoded
     from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
 
     key_file = key or _beside(file, ".pem")

@@ -13,23 +13,23 @@ import click
 
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.findings import Severity
+from hsmctl.base.json_encoding import indented
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_format import age, counted
 from hsmctl.cli.output import envelope
-from hsmctl.cli.parameters import Completed, OutputPath, TimeLimit
+from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Origin, Page, View
-from hsmctl.posture.commands.check import MARKS
-from hsmctl.posture.io.iam import iam_trail
-from hsmctl.posture.posture import PostureChecks, PostureOptions
-from hsmctl.posture.rules.snapshot import Estate, EstateObject
-from hsmctl.posture.rules.snapshot_change import EstateChange, differences, not_compared, values_text, with_authors
-from hsmctl.status.timeline import Timelines
+from hsmctl.posture.authors import ChangeAuthors
+from hsmctl.posture.commands.check import MARKS, posture_checks, posture_timeout
+from hsmctl.posture.io.snapshot_files import read_snapshot
+from hsmctl.posture.posture import PostureOptions
+from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
+from hsmctl.posture.rules.snapshot_change import SnapshotChange, differences, not_compared, values_text, with_authors
 
 _LEVELS = {Severity.CRITICAL: Level.CRITICAL, Severity.HIGH: Level.CRITICAL}
 _FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
@@ -41,22 +41,11 @@ class PostureDiff:
 
     since: datetime
     until: datetime
-    changes: tuple[EstateChange, ...]
+    changes: tuple[SnapshotChange, ...]
     not_compared: tuple[str, ...]
     """What one of the snapshots could not read."""
     unread: tuple[str, ...]
     """What could not be read to find out who made the changes."""
-
-
-posture_timeout = click.option(
-    "--timeout",
-    "deadline",
-    cls=TimeLimit,
-    type=Seconds(),
-    default="60s",
-    show_default=True,
-    help="Time limit; what is missing then is unknown.",
-)
 
 
 @verb(
@@ -73,7 +62,7 @@ def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, dea
 
     It has no secrets and no keys. Exit code 6: something could not be read.
     """
-    found = session.connection.use(PostureChecks).snapshot(PostureOptions(ids=clusters, seconds=deadline))
+    found = posture_checks(session).snapshot(PostureOptions(ids=clusters, seconds=deadline))
     text = _json(session, found)
     if baseline:
         write_private(_baseline(session), text)
@@ -99,21 +88,14 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
 
     Exit code 1: a change of severity medium or higher. 6: something could not be compared.
     """
-    from hsmctl.posture.authors import authors, iam_authors
-    from hsmctl.posture.io.snapshot_files import read_snapshot
-
     before = read_snapshot(old or _stored_baseline(session))
-    after = (
-        read_snapshot(new) if new else session.connection.use(PostureChecks).snapshot(PostureOptions(seconds=deadline))
-    )
+    after = read_snapshot(new) if new else posture_checks(session).snapshot(PostureOptions(seconds=deadline))
     if (before.account, before.region) != (after.account, after.region):
         raise UsageError("these snapshots", "they are of different accounts or regions", "compare two of the same")
     changes, unread = differences(before, after), tuple[str, ...]()
     if changes and new is None:
-        clusters = dict.fromkeys(each.scope for each in changes if each.scope != after.account)
-        who, unread = authors(changes, clusters, session.connection.use(Timelines), before.at, after.at)
-        in_iam, unread_iam = iam_authors(changes, session.connection.use(iam_trail), before.at, after.at)
-        changes, unread = with_authors(changes, {**who, **in_iam}), (*unread, *unread_iam)
+        who, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
+        changes = with_authors(changes, who)
     shown = PostureDiff(
         since=before.at, until=after.at, changes=changes, not_compared=not_compared(before, after), unread=unread
     )
@@ -122,10 +104,8 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
     return session.show(DIFF, shown, region=after.region, code=_exit(shown))
 
 
-def _json(session: Session, found: Estate) -> bytes:
+def _json(session: Session, found: PostureSnapshot) -> bytes:
     """The snapshot as the JSON answer, whatever format is printed."""
-    from hsmctl.base.json_encoding import indented
-
     origin = Origin(environment=session.connection.context.kind, account=found.account, region=found.region)
     document = envelope(SNAPSHOT, found, origin, found.at, ())
     return indented(document).encode() + b"\n"
@@ -151,9 +131,9 @@ def _exit(shown: PostureDiff) -> ExitCode:
     return ExitCode.PARTIAL if shown.not_compared else ExitCode.OK
 
 
-def _snapshot_lines(found: Estate, page: Page) -> Iterator[str]:
+def _snapshot_lines(found: PostureSnapshot, page: Page) -> Iterator[str]:
     if page.wide:
-        columns: tuple[Column[EstateObject], ...] = (
+        columns: tuple[Column[SnapshotObject], ...] = (
             Column(title="KIND", cell=lambda each: each.kind),
             Column(title="NAME", cell=lambda each: each.name),
             Column(title="VALUES", cell=values_text),
@@ -170,7 +150,7 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
     mark = MARKS[shown.changes[0].severity] if shown.changes else Mark.REPORTED
     yield f"{mark.glyph} {what} since {shown.since:%Y-%m-%d %H:%M} UTC ({age(shown.until, shown.since)})"
     if shown.changes:
-        columns: tuple[Column[EstateChange], ...] = (
+        columns: tuple[Column[SnapshotChange], ...] = (
             Column(title="", cell=lambda each: MARKS[each.severity].glyph),
             Column(title="CHANGE", cell=lambda each: each.word),
             Column(title="WHAT", cell=lambda each: f"{each.kind} {each.name}"),
@@ -201,9 +181,9 @@ def _diff_check(shown: PostureDiff) -> Check:
     return Check(level=level, says=says, figures={"changes": len(shown.changes)}, cases=cases)
 
 
-SNAPSHOT: View[Estate] = View(
+SNAPSHOT: View[PostureSnapshot] = View(
     schema="posture.snapshot@1",
-    document=Estate,
+    document=PostureSnapshot,
     lines=_snapshot_lines,
     names=lambda found: [each.name for each in found.objects],
     items=lambda found: found.objects,

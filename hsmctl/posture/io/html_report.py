@@ -26,7 +26,9 @@ def html_report(report: PostureReport) -> str:
     """The whole page; it loads nothing from elsewhere and reads well in print and without colour."""
     style = resources.files("hsmctl.posture").joinpath("report.css").read_text(encoding="utf-8")
     title = f"CloudHSM security posture, account {report.account}, {report.region}"
-    return page(title, style, *_header(report), *_summary(report), *_estate(report), *_chapters(report), *_ends(report))
+    return page(
+        title, style, *_header(report), *_summary(report), *_clusters(report), *_chapters(report), *_ends(report)
+    )
 
 
 def _header(report: PostureReport) -> Iterator[Child]:
@@ -67,7 +69,7 @@ def _finding(result: PostureResult) -> Iterator[Element]:
     yield tag("td", result.rule.why)
 
 
-def _estate(report: PostureReport) -> Iterator[Child]:
+def _clusters(report: PostureReport) -> Iterator[Child]:
     """Each cluster with its HSMs, zone by zone."""
     if report.clusters:
         yield tag("h2", "Clusters")

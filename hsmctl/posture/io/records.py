@@ -12,6 +12,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.cluster.io.metrics import NAMESPACE
 from hsmctl.connection import Service
+from hsmctl.posture.io.batches import in_batches
 from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, Trail
 from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rule
 
@@ -25,7 +26,7 @@ class AwsAccountRecords(Service):
         """The trails that cover the region, also those of other regions and of the organization."""
         with translated("cloudtrail:DescribeTrails"):
             found = self._trail_client.describe_trails(includeShadowTrails=True)["trailList"]
-        return tuple(self._trail(raw) for raw in found)
+        return tuple(in_batches(self.connection, found, self._trail))
 
     def _trail(self, raw: Mapping[str, Any]) -> Trail:
         name = raw["TrailARN"]

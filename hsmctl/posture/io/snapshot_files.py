@@ -9,13 +9,12 @@ from typing import Any
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
-from hsmctl.posture.rules.snapshot import Estate, EstateObject, UnreadKind
+from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject, UnreadKind
 
 SCHEMA = "posture.snapshot@1"
-"""Larger than the snapshot of a thousand clusters."""
 
 
-def read_snapshot(path: Path) -> Estate:
+def read_snapshot(path: Path) -> PostureSnapshot:
     """The snapshot in a file.
 
     Raises:
@@ -25,7 +24,7 @@ def read_snapshot(path: Path) -> Estate:
         document = json.loads(read_text(path, LARGEST_DOCUMENT))
         if document["schema"] != f"hsmctl/{SCHEMA}":
             raise UsageError(str(path), f"it holds {document['schema']}", "hsmctl posture snapshot --out FILE")
-        return _estate(document["data"])
+        return _parsed(document["data"])
     except OSError as error:
         raise UsageError(str(path), error.strerror or str(error), "hsmctl posture snapshot --out FILE") from error
     except (ValueError, KeyError, TypeError, RecursionError) as error:
@@ -33,11 +32,11 @@ def read_snapshot(path: Path) -> Estate:
         raise UsageError(str(path), why, "hsmctl posture snapshot --out FILE") from error
 
 
-def _estate(data: dict[str, Any]) -> Estate:
-    return Estate(
+def _parsed(data: dict[str, Any]) -> PostureSnapshot:
+    return PostureSnapshot(
         account=data["account"],
         region=data["region"],
         at=datetime.fromisoformat(data["at"]),
-        objects=tuple(EstateObject(**each) for each in data["objects"]),
+        objects=tuple(SnapshotObject(**each) for each in data["objects"]),
         unread=tuple(UnreadKind(**each) for each in data["unread"]),
     )

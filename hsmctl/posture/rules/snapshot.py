@@ -26,7 +26,7 @@ WATCHED = (*DESTRUCTIVE, *CHANGING, *OPENING, *SECRETS)
 """The actions whose permission is part of a snapshot."""
 
 
-class EstateKind(StrEnum):
+class ObjectKind(StrEnum):
     """The kinds of objects in a snapshot."""
 
     CLUSTER = "cluster"
@@ -44,7 +44,7 @@ class EstateKind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EstateObject:
+class SnapshotObject:
     """One object."""
 
     kind: str
@@ -64,21 +64,21 @@ class UnreadKind:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Estate:
+class PostureSnapshot:
     """The clusters of a region and their account at one time."""
 
     account: str
     region: str
     at: datetime
-    objects: tuple[EstateObject, ...]
+    objects: tuple[SnapshotObject, ...]
     unread: tuple[UnreadKind, ...]
 
 
-def estate(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> Estate:
+def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> PostureSnapshot:
     """The snapshot of these facts."""
     parts = [_Part(account.account, account, _OF_ACCOUNT)]
     parts += [_Part(facts.cluster.cluster_id, facts, _OF_CLUSTERS) for facts in clusters]
-    return Estate(
+    return PostureSnapshot(
         account=account.account,
         region=account.region,
         at=account.at,
@@ -87,7 +87,7 @@ def estate(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> Estate:
     )
 
 
-_Found = Iterator[tuple[EstateKind, str, Mapping[str, object]]]
+_Found = Iterator[tuple[ObjectKind, str, Mapping[str, object]]]
 """Kind, name and values of objects."""
 
 
@@ -96,7 +96,7 @@ class _Source:
     """A fact, the kinds of objects in it, and how to get them out."""
 
     fact: str
-    kinds: Sequence[EstateKind]
+    kinds: Sequence[ObjectKind]
     objects: Callable[[Any], _Found]
 
 
@@ -108,14 +108,14 @@ class _Part:
     facts: ClusterFacts | AccountFacts
     sources: Sequence[_Source]
 
-    def objects(self) -> Iterator[EstateObject]:
+    def objects(self) -> Iterator[SnapshotObject]:
         """The objects of all facts that were read."""
         for source in self.sources:
             fact = getattr(self.facts, source.fact)
             if not isinstance(fact, Failed):
                 for kind, name, values in source.objects(fact.value if isinstance(fact, Ok) else fact):
                     shown = {word: _text(value) for word, value in values.items()}
-                    yield EstateObject(kind=kind.value, name=name, scope=self.scope, values=shown)
+                    yield SnapshotObject(kind=kind.value, name=name, scope=self.scope, values=shown)
 
     def unread(self) -> Iterator[UnreadKind]:
         """The kinds of objects that could not be read."""
@@ -130,9 +130,9 @@ class _Part:
 def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKind]:
     """What the client host did not report."""
     parts = {
-        EstateKind.USER: evidence.users,
-        EstateKind.APPROVALS: evidence.values,
-        EstateKind.MTLS: evidence.enforcement or None,
+        ObjectKind.USER: evidence.users,
+        ObjectKind.APPROVALS: evidence.values,
+        ObjectKind.MTLS: evidence.enforcement or None,
     }
     if why := evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN):
         yield from (UnreadKind(kind=kind.value, scope=scope, why=why) for kind, read in parts.items() if read is None)
@@ -149,29 +149,29 @@ def _cluster(cluster: Cluster) -> _Found:
         "subnets": ", ".join(sorted(cluster.subnets.values())),
         **{f"tag {name}": value for name, value in cluster.tags.items() if name != "Name"},
     }
-    yield EstateKind.CLUSTER, cluster.cluster_id, known
+    yield ObjectKind.CLUSTER, cluster.cluster_id, known
     for hsm in cluster.hsms:
-        yield EstateKind.HSM, hsm.hsm_id, {"state": hsm.state, "zone": hsm.zone, "type": hsm.hsm_type}
+        yield ObjectKind.HSM, hsm.hsm_id, {"state": hsm.state, "zone": hsm.zone, "type": hsm.hsm_type}
 
 
 def _policies(report: CoverageReport) -> _Found:
     evidence = report.evidence
     for user in evidence.users or ():
         known = {"role": user.role, "MFA": user.mfa or "off", "approver": user.quorum or "no", "locked": user.locked}
-        yield EstateKind.USER, user.name, known
+        yield ObjectKind.USER, user.name, known
     for service, value in (evidence.values or {}).items():
-        yield EstateKind.APPROVALS, service, {"needed": "HSMs disagree" if value is None else value}
+        yield ObjectKind.APPROVALS, service, {"needed": "HSMs disagree" if value is None else value}
     for anchor in evidence.anchors or ():
-        yield EstateKind.MTLS, f"trust anchor {anchor.reference}", {"coverage": anchor.coverage}
+        yield ObjectKind.MTLS, f"trust anchor {anchor.reference}", {"coverage": anchor.coverage}
     if evidence.enforcement:
-        yield EstateKind.MTLS, "enforcement", {"level": evidence.enforcement}
+        yield ObjectKind.MTLS, "enforcement", {"level": evidence.enforcement}
 
 
 def _backups(found: BackupSharing) -> _Found:
     accounts = sorted({account for shared in found.accounts.values() for account in shared})
-    yield EstateKind.BACKUPS, "backups", {"shared with": ", ".join(accounts) or "nobody"}
+    yield ObjectKind.BACKUPS, "backups", {"shared with": ", ".join(accounts) or "nobody"}
     for backup in found.marked:
-        yield EstateKind.BACKUP, backup.backup_id, {"state": backup.state, "never expires": backup.never_expires}
+        yield ObjectKind.BACKUP, backup.backup_id, {"state": backup.state, "never expires": backup.never_expires}
 
 
 def _network(found: NetworkAccess) -> _Found:
@@ -186,17 +186,17 @@ def _network_rules(group_id: str, word: str, permission: Permission) -> _Found:
     first, last = permission.ports
     ports = f"{first}" if first == last else f"{first}-{last}"
     for other in (*map(str, permission.cidrs), *sorted(permission.group_ids)):
-        yield EstateKind.NETWORK_RULE, f"{group_id} {word} {ports} {other}", {}
+        yield ObjectKind.NETWORK_RULE, f"{group_id} {word} {ports} {other}", {}
 
 
 def _stores(stores: Sequence[KeyStore]) -> _Found:
     for store in stores:
-        yield EstateKind.KEY_STORE, store.name, {"state": store.state, "error": store.error}
+        yield ObjectKind.KEY_STORE, store.name, {"state": store.state, "error": store.error}
 
 
 def _alarms(alarms: Sequence[MetricAlarm]) -> _Found:
     for alarm in alarms:
-        yield EstateKind.ALARM, alarm.name, {"metric": alarm.metric, "notifies": alarm.notifies}
+        yield ObjectKind.ALARM, alarm.name, {"metric": alarm.metric, "notifies": alarm.notifies}
 
 
 def _principals(principals: Sequence[Principal]) -> _Found:
@@ -205,27 +205,27 @@ def _principals(principals: Sequence[Principal]) -> _Found:
         allowed = {action: access(principal, action) for action in WATCHED}
         known = {action: _ACCESS[level] for action, level in allowed.items() if level is not Access.NO}
         if known:
-            yield EstateKind.PRINCIPAL, principal.name, known
+            yield ObjectKind.PRINCIPAL, principal.name, known
 
 
 def _trails(trails: Sequence[Trail]) -> _Found:
     for trail in trails:
         known = {"records": trail.is_logging, "signed": trail.is_validated, "bucket": trail.bucket}
-        yield EstateKind.TRAIL, trail.name, known
+        yield ObjectKind.TRAIL, trail.name, known
 
 
 _ACCESS = {Access.YES: "allowed", Access.CONDITIONAL: "allowed under a condition"}
 _OF_ACCOUNT = (
-    _Source("principals", (EstateKind.PRINCIPAL,), _principals),
-    _Source("trails", (EstateKind.TRAIL,), _trails),
-    _Source("alarms", (EstateKind.ALARM,), _alarms),
-    _Source("stores", (EstateKind.KEY_STORE,), _stores),
+    _Source("principals", (ObjectKind.PRINCIPAL,), _principals),
+    _Source("trails", (ObjectKind.TRAIL,), _trails),
+    _Source("alarms", (ObjectKind.ALARM,), _alarms),
+    _Source("stores", (ObjectKind.KEY_STORE,), _stores),
 )
 _OF_CLUSTERS = (
-    _Source("cluster", (EstateKind.CLUSTER, EstateKind.HSM), _cluster),
-    _Source("policies", (EstateKind.USER, EstateKind.APPROVALS, EstateKind.MTLS), _policies),
-    _Source("sharing", (EstateKind.BACKUPS, EstateKind.BACKUP), _backups),
-    _Source("network", (EstateKind.NETWORK_RULE,), _network),
+    _Source("cluster", (ObjectKind.CLUSTER, ObjectKind.HSM), _cluster),
+    _Source("policies", (ObjectKind.USER, ObjectKind.APPROVALS, ObjectKind.MTLS), _policies),
+    _Source("sharing", (ObjectKind.BACKUPS, ObjectKind.BACKUP), _backups),
+    _Source("network", (ObjectKind.NETWORK_RULE,), _network),
 )
 FACTS = frozenset(source.fact for source in (*_OF_ACCOUNT, *_OF_CLUSTERS))
 """The facts that a snapshot needs."""

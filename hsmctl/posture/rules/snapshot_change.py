@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.base.findings import Severity
-from hsmctl.posture.rules.snapshot import Estate, EstateKind, EstateObject
+from hsmctl.posture.rules.snapshot import ObjectKind, PostureSnapshot, SnapshotObject
 
 
 class ChangeWord(StrEnum):
@@ -19,7 +19,7 @@ class ChangeWord(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EstateChange:
+class SnapshotChange:
     """One difference."""
 
     word: ChangeWord
@@ -35,42 +35,42 @@ class EstateChange:
 
 _CRITICAL, _HIGH, _MEDIUM, _LOW = Severity
 _SEVERITIES: Mapping[str, Mapping[ChangeWord, Severity]] = {
-    EstateKind.CLUSTER: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _HIGH},
-    EstateKind.HSM: {ChangeWord.REMOVED: _HIGH},
-    EstateKind.USER: dict.fromkeys(ChangeWord, _HIGH),
-    EstateKind.APPROVALS: dict.fromkeys(ChangeWord, _HIGH),
-    EstateKind.MTLS: dict.fromkeys(ChangeWord, _HIGH),
-    EstateKind.BACKUPS: dict.fromkeys(ChangeWord, _CRITICAL),
-    EstateKind.NETWORK_RULE: {ChangeWord.ADDED: _HIGH},
-    EstateKind.KEY_STORE: dict.fromkeys(ChangeWord, _HIGH),
-    EstateKind.PRINCIPAL: {ChangeWord.ADDED: _HIGH, ChangeWord.CHANGED: _HIGH, ChangeWord.REMOVED: _LOW},
-    EstateKind.TRAIL: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _CRITICAL, ChangeWord.ADDED: _LOW},
-    EstateKind.ALARM: {ChangeWord.ADDED: _LOW},
+    ObjectKind.CLUSTER: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _HIGH},
+    ObjectKind.HSM: {ChangeWord.REMOVED: _HIGH},
+    ObjectKind.USER: dict.fromkeys(ChangeWord, _HIGH),
+    ObjectKind.APPROVALS: dict.fromkeys(ChangeWord, _HIGH),
+    ObjectKind.MTLS: dict.fromkeys(ChangeWord, _HIGH),
+    ObjectKind.BACKUPS: dict.fromkeys(ChangeWord, _CRITICAL),
+    ObjectKind.NETWORK_RULE: {ChangeWord.ADDED: _HIGH},
+    ObjectKind.KEY_STORE: dict.fromkeys(ChangeWord, _HIGH),
+    ObjectKind.PRINCIPAL: {ChangeWord.ADDED: _HIGH, ChangeWord.CHANGED: _HIGH, ChangeWord.REMOVED: _LOW},
+    ObjectKind.TRAIL: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _CRITICAL, ChangeWord.ADDED: _LOW},
+    ObjectKind.ALARM: {ChangeWord.ADDED: _LOW},
 }
 """By kind; everything else is medium."""
 
 
-def differences(old: Estate, new: Estate) -> tuple[EstateChange, ...]:
+def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
     """The changes, worst first. What one of the snapshots could not read has not changed for all that is known."""
-    order, kinds = list(Severity), list(EstateKind)
+    order, kinds = list(Severity), list(ObjectKind)
     found = sorted(
         _differences(old, new),
-        key=lambda each: (order.index(each.severity), kinds.index(EstateKind(each.kind)), each.name),
+        key=lambda each: (order.index(each.severity), kinds.index(ObjectKind(each.kind)), each.name),
     )
     return tuple(found)
 
 
-def not_compared(old: Estate, new: Estate) -> tuple[str, ...]:
+def not_compared(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ...]:
     """What one of the snapshots could not read."""
     return tuple(dict.fromkeys(f"{each.kind} of {each.scope}: {each.why}" for each in (*old.unread, *new.unread)))
 
 
-def with_authors(changes: tuple[EstateChange, ...], who: Mapping[str, str]) -> tuple[EstateChange, ...]:
+def with_authors(changes: tuple[SnapshotChange, ...], who: Mapping[str, str]) -> tuple[SnapshotChange, ...]:
     """The changes with who made them; `who` is by the name of the object."""
     return tuple(replace(each, who=who.get(each.name, "")) for each in changes)
 
 
-def _differences(old: Estate, new: Estate) -> Iterator[EstateChange]:
+def _differences(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
     unread = {(each.kind, each.scope) for each in (*old.unread, *new.unread)}
     before, after = _by_name(old), _by_name(new)
     for key in dict.fromkeys((*before, *after)):
@@ -86,20 +86,20 @@ def _differences(old: Estate, new: Estate) -> Iterator[EstateChange]:
             yield _change(ChangeWord.CHANGED, one, _changed(was, now))
 
 
-def _by_name(estate: Estate) -> Mapping[tuple[str, str, str], EstateObject]:
-    return {(each.kind, each.scope, each.name): each for each in estate.objects}
+def _by_name(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], SnapshotObject]:
+    return {(each.kind, each.scope, each.name): each for each in snapshot.objects}
 
 
-def _change(word: ChangeWord, one: EstateObject, says: str) -> EstateChange:
+def _change(word: ChangeWord, one: SnapshotObject, says: str) -> SnapshotChange:
     severity = _SEVERITIES.get(one.kind, {}).get(word, _MEDIUM)
-    return EstateChange(word=word, severity=severity, kind=one.kind, name=one.name, scope=one.scope, says=says)
+    return SnapshotChange(word=word, severity=severity, kind=one.kind, name=one.name, scope=one.scope, says=says)
 
 
-def values_text(one: EstateObject) -> str:
+def values_text(one: SnapshotObject) -> str:
     """The values of an object in one line."""
     return ", ".join(f"{name} {value}" for name, value in one.values.items() if value)
 
 
-def _changed(was: EstateObject, now: EstateObject) -> str:
+def _changed(was: SnapshotObject, now: SnapshotObject) -> str:
     names = [name for name in {**was.values, **now.values} if was.values.get(name) != now.values.get(name)]
     return ", ".join(f"{name}: {was.values.get(name) or 'none'} → {now.values.get(name) or 'none'}" for name in names)

@@ -55,7 +55,7 @@ def finding(pair: PairResult, code: FindingCode) -> NetFinding:
     return next(found for found in pair.findings if found.code is code)
 
 
-def estate() -> Document:
+def large_network() -> Document:
     """`transit` with 32 HSMs, 20 clients and 3 ports, and with route tables and ACLs of realistic size."""
     document = scenario("transit")
     snapshot = document["snapshot"]

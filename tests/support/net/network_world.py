@@ -1,6 +1,6 @@
 """AWS in memory, made from a snapshot: it answers a collector as EC2 and Direct Connect would.
 
-`SnapshotNetwork` implements ports.NetworkReader. It knows the region of every object, gives an interface its VpcId as
+`SnapshotNetwork` stands in for `AwsNetwork`. It knows the region of every object, gives an interface its VpcId as
 EC2 does, and counts its calls. A test denies kinds of objects with `denied`, or moves rows to another region with
 `_region`.
 """
@@ -40,7 +40,7 @@ _IDS = {
 
 
 class SnapshotNetwork:
-    """ports.NetworkReader over one snapshot."""
+    """Answers from one snapshot."""
 
     def __init__(self, snapshot: Mapping[str, Any], clock: Clock | None = None) -> None:
         self.snapshot = snapshot

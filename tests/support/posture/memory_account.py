@@ -25,7 +25,7 @@ from hsmctl.posture.rules.log_rules import DELETIONS
 
 @dataclass
 class FakeAccount:
-    """Implements AccountAccess, AccountRecords and VpcSettings."""
+    """Stands in for AwsAccountAccess, AwsAccountRecords and AwsVpcSettings."""
 
     root_user: RootUser = field(default_factory=lambda: RootUser(has_mfa=True, has_access_keys=False))
     people: tuple[IamUser, ...] = (
