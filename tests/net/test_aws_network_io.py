@@ -64,7 +64,7 @@ def aws() -> Aws:
     )
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def clients(aws: Aws) -> Mapping[str, BaseClient]:
     return {service: aws.client(service, REGION) for service in ("ec2", "directconnect")}
 

@@ -216,10 +216,10 @@ def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
     """What connects this VPC with the destination, as the target of the missing route, or None."""
     snapshot, other = path.snapshot, path.destination.vpc_id
     if not other:
-        gateways = site_gateways(snapshot, vpc_id)
+        to_sites = site_gateways(snapshot, vpc_id)
         flags = (
             ("--transit-gateway-id" if gateway.attachments else "--gateway-id", gateway.gateway_id)
-            for gateway in gateways
+            for gateway in to_sites
         )
         return next(flags, None)
     for peering in (snapshot.peerings or {}).values():
