@@ -22,7 +22,7 @@ class Refused(Exception):
 def numbers(text: str) -> dict[str, int]:
     """Parse pairs of a name and a hexadecimal number."""
     words = text.split()
-    return {words[place]: int(words[place + 1], 16) for place in range(0, len(words), 2)}
+    return {words[index]: int(words[index + 1], 16) for index in range(0, len(words), 2)}
 
 
 def ckr_name(value: int) -> str:

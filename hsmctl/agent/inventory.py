@@ -51,7 +51,7 @@ class Module:
         function, self.table = ctypes.CFUNCTYPE(_WORD), ctypes.POINTER(ctypes.c_void_p)()
         try:
             ctypes.CDLL(path).C_GetFunctionList(ctypes.byref(self.table))
-            made = {name: function(self.table[place]) for name, place in _FUNCTIONS.items()}
+            made = {name: function(self.table[index]) for name, index in _FUNCTIONS.items()}
             made["C_GetAttributeValue"].argtypes = (_WORD, _WORD, ctypes.c_void_p, _WORD)
             self.functions: dict[str, Callable[..., int]] = {**made}
         except (OSError, AttributeError, ValueError) as error:

@@ -8,6 +8,7 @@ this in a process that lists many tokens. Standard library only: this file is se
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -40,8 +41,6 @@ LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
 @contextmanager
 def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterator[ReadPage]:
     """Read pages in parallel. The additional sessions are opened for the first long page and closed at the end."""
-    from concurrent.futures import ThreadPoolExecutor
-
     readers, others = [module.reader(session)], list[ModuleSession]()
 
     def read(page: list[int]) -> list[dict[str, Any] | None]:
@@ -49,7 +48,7 @@ def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterat
             others.extend(_more_sessions(module, session.slot_id))
             readers.extend(module.reader(each) for each in others)
         whole, shares = len(page), len(readers)
-        parts = [page[whole * place // shares : whole * (place + 1) // shares] for place in range(shares)]
+        parts = [page[whole * index // shares : whole * (index + 1) // shares] for index in range(shares)]
         return [key for keys in pool.map(ObjectReader.page, readers, parts) for key in keys]
 
     try:

@@ -29,7 +29,7 @@ _FLAGS = numbers("""
     derive 10C wrap_with_trusted 210 trusted 086 always_authenticate 202
 """)
 """The boolean attributes of a listing, CKA_*."""
-BITS = {name: 1 << place for place, name in enumerate(_FLAGS)}
+BITS = {name: 1 << index for index, name in enumerate(_FLAGS)}
 """The bit of each boolean attribute in a listing."""
 _VALUES = numbers("""
     id 102 label 003 ec_params 180 ec_point 181 modulus 120 public_exponent 122 check_value 090
@@ -89,8 +89,8 @@ class ObjectReader:
         self._template = (_WORD * (3 * len(layout)))()
         self._buffer = ctypes.create_string_buffer(sum(room for _, room in layout))
         address = ctypes.addressof(self._buffer)
-        for place, (code, room) in enumerate(layout):
-            self._template[3 * place : 3 * place + 3] = [code, address, room]
+        for index, (code, room) in enumerate(layout):
+            self._template[3 * index : 3 * index + 3] = [code, address, room]
             address += room
         self._pristine, self._asked = bytes(self._template), memoryview(self._template).cast("B")
         self._data = memoryview(self._buffer).cast("B")
@@ -148,9 +148,9 @@ class ObjectReader:
         if self._get(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
             return False
         if self._class == _UNTOUCHED and self._template[-1] != _UNAVAILABLE:
-            for place in range(2, len(self._template), 3):
-                if self._get(handle, ctypes.byref(self._template, (place - 2) * _WORD_BYTES), 1):
-                    self._template[place] = _UNAVAILABLE
+            for index in range(2, len(self._template), 3):
+                if self._get(handle, ctypes.byref(self._template, (index - 2) * _WORD_BYTES), 1):
+                    self._template[index] = _UNAVAILABLE
         return True
 
     def _layout(self) -> _Layout:

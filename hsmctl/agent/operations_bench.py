@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import time
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused, ckr_name
@@ -110,10 +111,10 @@ def _generate(
     kept = []
     for template in templates:
         packed = (_WORD * (3 * len(template)))()
-        for place, (attribute, value) in enumerate(template):
+        for index, (attribute, value) in enumerate(template):
             buffer = ctypes.create_string_buffer(value, len(value))
             kept.append(buffer)
-            packed[3 * place : 3 * place + 3] = [attribute, ctypes.addressof(buffer), len(value)]
+            packed[3 * index : 3 * index + 3] = [attribute, ctypes.addressof(buffer), len(value)]
         arguments += [packed, _WORD(len(template))]
     value = functions(module)[name](*arguments, *map(ctypes.byref, handles))
     if value:
@@ -160,8 +161,6 @@ def _word(value: int) -> object:
 
 def _measure(works: list[_Work], seconds: float) -> dict[str, object]:
     """Run all work in parallel until the time is up; a single piece of work runs without an additional thread."""
-    from concurrent.futures import ThreadPoolExecutor
-
     for work in works:
         _repeat(work, 0, 0)
     began = time.monotonic()

@@ -173,8 +173,8 @@ def _gcm(ready: Prepared, raw: Mapping[str, Any]) -> bytes:
     aad = bytes.fromhex(raw.get("aad", ""))
     ready.written = ctypes.create_string_buffer(iv, len(iv))
     ready.kept.append(ready.written)
-    place = ctypes.addressof(ready.written)
-    return bytes((_WORD * 6)(place, len(iv), len(iv) * 8, _copied(ready, aad), len(aad), int(raw["tag_bits"])))
+    address = ctypes.addressof(ready.written)
+    return bytes((_WORD * 6)(address, len(iv), len(iv) * 8, _copied(ready, aad), len(aad), int(raw["tag_bits"])))
 
 
 def _hkdf(ready: Prepared, raw: Mapping[str, Any]) -> bytes:

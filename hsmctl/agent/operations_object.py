@@ -104,8 +104,7 @@ def token(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> di
     """Describe the token and its mechanisms, with key sizes and uses (C_GetMechanismInfo)."""
     slot = module.slot(session.slot_id)
     with open_session(module, session) as ready:
-        place = ready.token.slot
-        mechanisms = [_mechanism(module, session.slot_id, each) for each in place.get_mechanisms()]
+        mechanisms = [_mechanism(module, session.slot_id, each) for each in ready.token.slot.get_mechanisms()]
         return {
             **slot._asdict(),
             "firmware": ".".join(map(str, ready.token.firmware_version)),

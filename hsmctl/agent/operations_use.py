@@ -157,7 +157,7 @@ _FUNCTIONS: Mapping[str, int] = {
 def functions(module: Module) -> Mapping[str, Any]:
     """Functions of a loaded module that are called often, or that a listing does not need."""
     function = ctypes.CFUNCTYPE(_WORD)
-    return {name: function(module.table[place]) for name, place in _FUNCTIONS.items()}
+    return {name: function(module.table[index]) for name, index in _FUNCTIONS.items()}
 
 
 def call_with_buffer(call: Callable[[object, object], int], least: int) -> bytes:

@@ -9,9 +9,16 @@ from datetime import datetime
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import PemBlock
 from hsmctl.connection import Service
+from hsmctl.key.io.certificates import (
+    certificate_facts,
+    certified_key,
+    cluster_certificate,
+    self_signed_certificate,
+    signing_request,
+)
 from hsmctl.key.io.issuing import CheckedRequest
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.key_pairs import KeyPairs, named_alike
+from hsmctl.key.key_pairs import known_public_key, named_alike, own_public_key, public_key_of, signer
 from hsmctl.key.rules.issuing import CertificateOrder, IssuedCertificate
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -47,13 +54,10 @@ class KeyCertificates(Service):
         Raises:
             Conflict: The name matches no private key, or its public key is not on the token.
         """
-        from hsmctl.key.io.certificates import CertificateMaker
 
         def work(replica: Replica, token: Token) -> bytes:
-            private, public = self._pair(replica, token, name)
-            return self.use(CertificateMaker).request(
-                public, subject, self.use(KeyPairs).signer(token, private), digest
-            )
+            private, public = _pair(replica, token, name)
+            return signing_request(public, subject, signer(token, private), digest)
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
@@ -73,12 +77,11 @@ class KeyCertificates(Service):
         Raises:
             Conflict: As in `request`.
         """
-        from hsmctl.key.io.certificates import CertificateMaker
 
         def work(replica: Replica, token: Token) -> bytes:
-            private, public = self._pair(replica, token, name)
-            return self.use(CertificateMaker).self_signed(
-                public, subject, self.use(KeyPairs).signer(token, private), digest, days, ca=ca
+            private, public = _pair(replica, token, name)
+            return self_signed_certificate(
+                public, subject, signer(token, private), digest, self.clock.now(), days, ca=ca
             )
 
         return self.connection.token_opener.change(replicas, seconds, work)
@@ -101,17 +104,16 @@ class KeyCertificates(Service):
             Conflict: As in `request`; or the CA certificate belongs to another key or would be rejected by CloudHSM, or
                 the CSR's signature is invalid. The key was not used.
         """
-        from hsmctl.key.io.certificates import CertificateMaker
 
         def work(replica: Replica, token: Token) -> str:
-            private, public = self._pair(replica, token, name)
-            sign = self.use(KeyPairs).signer(token, private)
+            private, public = _pair(replica, token, name)
+            sign = signer(token, private)
 
             def announced(data: bytes, algorithm: str, digest: str) -> bytes:
                 before(private)
                 return sign(data, algorithm, digest)
 
-            return self.use(CertificateMaker).issued(public, csr, anchor, announced)
+            return cluster_certificate(public, csr, anchor, announced, self.clock.now())
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
@@ -121,10 +123,8 @@ class KeyCertificates(Service):
         Raises:
             Conflict: As in `request`.
         """
-        from hsmctl.key.io.key_files import KeyFormats
-
         private, public = self.connection.token_opener.look(
-            replicas, seconds, lambda replica, token: self._pair(replica, token, name)
+            replicas, seconds, lambda replica, token: _pair(replica, token, name)
         )
         return private, KeyFormats().encoded(public, "pem")
 
@@ -149,7 +149,7 @@ class KeyCertificates(Service):
         Raises:
             Conflict: Every certificate belongs to another key.
         """
-        public = self.use(KeyPairs).own(token, key, [each.public_key for each in certificates])
+        public = own_public_key(token, key, [each.public_key for each in certificates])
         if not public:
             why = f"its public key is not that of {key.identity}"
             raise Conflict(f"cannot use the certificate {certificates[0].says}", why, "name the certificate's own key")
@@ -161,8 +161,6 @@ class KeyCertificates(Service):
         Raises:
             Conflict: There is none.
         """
-        from hsmctl.key.io.key_files import KeyFormats
-
         found = [each for each in named_alike(token, key) if each.identity.object_class is ObjectClass.CERTIFICATE]
         if not found:
             why = f"{replica.name} holds 0 with its id or label"
@@ -187,35 +185,14 @@ class KeyCertificates(Service):
         """The replica that answered, and its certificates."""
 
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
-            return replica.name, tuple(self._stored(token, key) for key in token.objects.find({"class": 1}))
+            return replica.name, tuple(_stored(token, key) for key in token.objects.find({"class": 1}))
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
-    def _stored(self, token: Token, key: Key) -> StoredCertificate:
-        from hsmctl.key.io.certificates import CertificateMaker
-
-        der, key_id = token.objects.values(key).get("value", b""), key.identity.key_id
-        try:
-            facts = self.use(CertificateMaker).facts(der)
-        except UsageError:
-            return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
-        privates = token.objects.find({"class": 3, "id": key_id}) if key_id else ()
-        agrees = any(
-            self.use(KeyPairs).known(token, each) in (b"", self.use(CertificateMaker).public_key(der))
-            for each in privates
-        )
-        return StoredCertificate(key=key, facts=facts, has_private=agrees)
-
     def _validity(self, certificate: Imported) -> tuple[bool, str]:
-        from hsmctl.key.io.certificates import CertificateMaker
 
-        facts = self.use(CertificateMaker).facts(bytes(certificate.template["value"]))
+        facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
-
-    def _pair(self, replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
-        """A private key and its public key, DER."""
-        private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-        return private, self.use(KeyPairs).public(token, private)
 
 
 class CertificateIssuer(Service):
@@ -243,7 +220,25 @@ class CertificateIssuer(Service):
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             own = certificates.own_certificate(token, key, given or certificates.stored_for(replica, token, key))
             chain = [bytes(each.template["value"]) for each in (own, *given)]
-            issued = request.issue(chain, self.use(KeyPairs).signer(token, key), self.clock.now())
+            issued = request.issue(chain, signer(token, key), self.clock.now())
         fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.profile, "names": issued.names}
         self.journal.append("certificate-issued", {**fields, "certificate": issued.facts})
         return issued
+
+
+def _stored(token: Token, key: Key) -> StoredCertificate:
+
+    der, key_id = token.objects.values(key).get("value", b""), key.identity.key_id
+    try:
+        facts = certificate_facts(der)
+    except UsageError:
+        return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
+    privates = token.objects.find({"class": 3, "id": key_id}) if key_id else ()
+    agrees = any(known_public_key(token, each) in (b"", certified_key(der)) for each in privates)
+    return StoredCertificate(key=key, facts=facts, has_private=agrees)
+
+
+def _pair(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
+    """A private key and its public key, DER."""
+    private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+    return private, public_key_of(token, private)

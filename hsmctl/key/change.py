@@ -8,26 +8,29 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Reader, Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
-from hsmctl.key.cluster_attributes import STEP_SECONDS, KeyAttributes
+from hsmctl.key.cluster_attributes import KeyAttributes
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
     QUARANTINE,
     ChangedToken,
+    ChangeInputs,
     KeyAction,
+    TokenInputs,
     attributes_of_inputs,
     change_step,
     delete_step,
@@ -64,6 +67,13 @@ class ChangeScope:
     retention_days: int | None = None
 
 
+@dataclass(frozen=True, kw_only=True)
+class _HoldInputs(Inputs):
+    """The cluster whose hold is read again."""
+
+    cluster_id: str
+
+
 class _Chosen(NamedTuple):
     """The token's objects when a change was planned."""
 
@@ -77,7 +87,7 @@ class _Chosen(NamedTuple):
 
 
 class KeyChange(Service):
-    """Plans changes to keys."""
+    """Plans and runs changes to keys."""
 
     def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, now: str, seconds: float) -> Plan:
         """Delete objects; `now` is the reason for deleting keys that were not disabled for a week.
@@ -99,7 +109,7 @@ class KeyChange(Service):
         steps = tuple(delete_step(key, at, uri(key)) for key in chosen)
         held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
         must = (*held, *(self._disabled_long_enough(key, uri(key), at, now) for key in chosen))
-        warnings = (*self._way_back(scope, keys, chosen), *import_warnings(self.journal.records(), chosen))
+        warnings = (*self._backup_warnings(scope, keys, chosen), *import_warnings(self.journal.records(), chosen))
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
@@ -134,7 +144,7 @@ class KeyChange(Service):
         replica, at, keys, chosen = self._chosen(scope, choose, seconds)
         steps, uri = [], exact_uris(keys)
         for key in chosen:
-            known = disabled_record(self.journal.records(), key, at.place)
+            known = disabled_record(self.journal.records(), key, at.identity)
             if known is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
@@ -163,66 +173,6 @@ class KeyChange(Service):
         steps = tuple(change_step(key, at, wanted, f"set {told} of {uri(key)}") for key in chosen)
         return self._attribute_plan(f"change {_count_or_name(chosen)}", scope, replica, steps)
 
-    @property
-    def readers(self) -> Mapping[str, Reader]:
-        """How to check again, before a deletion starts, whether the cluster is on hold."""
-        return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(before.inputs["cluster_id"])}
-
-    def _chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> _Chosen:
-        """The chosen objects on the first replica that answers."""
-
-        def look(replica: Replica, token: Token) -> _Chosen:
-            keys = token.inventory().keys
-            place, inputs = permanent_identity(replica, token), self.use(PlannedTokens).inputs(replica, token)
-            at = ChangedToken(name=replica.name, place=place, inputs=inputs)
-            return _Chosen(replica, at, keys, tuple(choose(keys)))
-
-        found = self.connection.token_opener.look(scope.replicas, seconds, look)
-        if not found.chosen:
-            raise Conflict("no matching key", f"no key on {found.replica.name} matches", "hsmctl key list")
-        check_no_backing_key(found.chosen)
-        return found
-
-    def _way_back(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
-        if scope.cluster_id is None:
-            return ("hsmctl knows of no backup of this token",)
-        known = self.use(KeyLinter).origins(scope.replicas[0], [each.name for each in scope.replicas])
-        shared = {identity for identity, _ in fingerprints_for_uris(keys)}
-        origins = {} if isinstance(known, Doubt) else {name: known[name] for name in known.keys() - shared}
-        return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
-
-    def _not_on_hold(self, cluster_id: str) -> Precondition:
-        """Whether the cluster is on hold, which forbids deletions."""
-        hold: Outcome[Hold | None]
-        try:
-            hold = Ok(self.connection.holds.of(cluster_id))
-        except Conflict as error:
-            hold = Failed(error)
-        return replace(no_hold(cluster_id, hold), inputs={"cluster_id": cluster_id})
-
-    def _disabled_long_enough(self, key: Key, uri: str, at: ChangedToken, now: str) -> Precondition:
-        """Whether the key has been disabled for a week."""
-        what = f"{uri} disabled for {QUARANTINE.days} days"
-        if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
-            return Precondition(what=f"{uri} has no secret value", holds=True)
-        known = disabled_record(self.journal.records(), key, at.place)
-        if known and not key.attributes & {*USES} and self.clock.now() - known.at >= QUARANTINE:
-            return Precondition(what=what, holds=True, why=f"since {known.at:%Y-%m-%d %H:%M} UTC")
-        why = (
-            f"since {known.at:%Y-%m-%d %H:%M} UTC only" if known else "this machine has no record that it was disabled"
-        )
-        fix = "hsmctl key disable KEY, or --now REASON"
-        return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix, waiver="--now", waived=now)
-
-    def _attribute_plan(self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...]) -> Plan:
-        """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
-        if replica.cluster_id:
-            steps, must = self.use(KeyAttributes).add_references(replica, steps)
-            return self.make_plan(title, scope, replica, steps, must)
-        what = f"{replica.name} can change attributes over PKCS#11"
-        offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
-        return self.make_plan(title, scope, replica, steps, (offered,))
-
     def make_plan(
         self,
         title: str,
@@ -246,17 +196,6 @@ class KeyChange(Service):
             warnings=tuple(warning for warning in warnings if warning),
         )
 
-
-def _count_or_name(keys: Sequence[Key]) -> str:
-    return str(keys[0].identity) if len(keys) == 1 else f"{len(keys)} keys"
-
-
-T = TypeVar("T")
-
-
-class KeyChangeRunners(Service):
-    """Deletes and changes keys."""
-
     @property
     def runners(self) -> Mapping[str, Runner]:
         """How to run the steps of these plans."""
@@ -265,62 +204,118 @@ class KeyChangeRunners(Service):
             KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=token_uses),
         }
 
-    def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    @property
+    def readers(self) -> Mapping[str, Reader]:
+        """How to check again, before a deletion starts, whether the cluster is on hold."""
+        return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(_HoldInputs.of(before.inputs).cluster_id)}
+
+    def _chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> _Chosen:
+        """The chosen objects on the first replica that answers."""
+
+        def look(replica: Replica, token: Token) -> _Chosen:
+            keys = token.inventory().keys
+            identity, inputs = permanent_identity(replica, token), self.use(PlannedTokens).inputs(replica, token)
+            at = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
+            return _Chosen(replica, at, keys, tuple(choose(keys)))
+
+        found = self.connection.token_opener.look(scope.replicas, seconds, look)
+        if not found.chosen:
+            raise Conflict("no matching key", f"no key on {found.replica.name} matches", "hsmctl key list")
+        check_no_backing_key(found.chosen)
+        return found
+
+    def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
+        if scope.cluster_id is None:
+            return ("hsmctl knows of no backup of this token",)
+        known = self.use(KeyLinter).origins(scope.replicas[0], [each.name for each in scope.replicas])
+        shared = {identity for identity, _ in fingerprints_for_uris(keys)}
+        origins = {} if isinstance(known, Doubt) else {name: known[name] for name in known.keys() - shared}
+        return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
+
+    def _not_on_hold(self, cluster_id: str) -> Precondition:
+        """Whether the cluster is on hold, which forbids deletions."""
+        hold: Outcome[Hold | None]
+        try:
+            hold = Ok(self.connection.holds.of(cluster_id))
+        except Conflict as error:
+            hold = Failed(error)
+        return replace(no_hold(cluster_id, hold), inputs=_HoldInputs(cluster_id=cluster_id).stored())
+
+    def _disabled_long_enough(self, key: Key, uri: str, at: ChangedToken, now: str) -> Precondition:
+        """Whether the key has been disabled for a week."""
+        what = f"{uri} disabled for {QUARANTINE.days} days"
+        if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
+            return Precondition(what=f"{uri} has no secret value", holds=True)
+        known = disabled_record(self.journal.records(), key, at.identity)
+        if known and not key.attributes & {*USES} and self.clock.now() - known.at >= QUARANTINE:
+            return Precondition(what=what, holds=True, why=f"since {known.at:%Y-%m-%d %H:%M} UTC")
+        why = (
+            f"since {known.at:%Y-%m-%d %H:%M} UTC only" if known else "this machine has no record that it was disabled"
+        )
+        fix = "hsmctl key disable KEY, or --now REASON"
+        return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix, waiver="--now", waived=now)
+
+    def _attribute_plan(self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...]) -> Plan:
+        """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
+        if replica.cluster_id:
+            steps, must = self.use(KeyAttributes).add_references(replica, steps)
+            return self.make_plan(title, scope, replica, steps, must)
+        what = f"{replica.name} can change attributes over PKCS#11"
+        offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
+        return self.make_plan(title, scope, replica, steps, (offered,))
+
+    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
         yield f"deleting {uri_of(key.identity)}"
-        self._with_token(step, found, lambda token: token.objects.destroy(key))
-        self.journal.append("key-deleted", {**key_inputs(key), "on": step.inputs["on"]})
+        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+            token.objects.destroy(key)
+        self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
         return {}
 
-    def _look_deleted(self, step: Step, found: StepResults) -> StepResults | None:
-        return None if self._find_same(step, found, key_of_inputs(step.inputs)) else {}
+    def _look_deleted(self, step: Step, results: StepResults) -> StepResults | None:
+        return None if self._find_same(step, results, key_of_inputs(step.inputs)) else {}
 
-    def _change(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key, wanted = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
-        if "reference" in step.inputs:
-            replica = self.use(PlannedTokens).replica(step.inputs, found.get("cluster_id"))
+        if (reference := ChangeInputs.of(step.inputs).reference) is not None:
+            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             self._record_change(step)
-            self.use(KeyAttributes).set(replica, step.inputs["reference"], key.identity, wanted)
+            self.use(KeyAttributes).set(replica, reference, key.identity, wanted)
         else:
-            with self.use(PlannedTokens).opened(
-                step.inputs, found.get("cluster_id"), (self.connection.time_limit or STEP_SECONDS)
-            ) as (_, token):
+            with self.use(PlannedTokens).opened_for(step, results) as (_, token):
                 self._record_change(step)
                 token.objects.change(key, wanted)
         return {}
 
     def _record_change(self, step: Step) -> None:
-        key, wanted, why = key_of_inputs(step.inputs), attributes_of_inputs(step.inputs), step.inputs["why"]
-        # Plans of earlier versions do not store the token's permanent identity.
-        there = {"place": step.inputs["place"]} if "place" in step.inputs else {}
-        if why:
-            at = self.clock.now().isoformat()
-            self.journal.append(f"key-{why}d", {**key_inputs(key), **there, "at": at, "uses": step.inputs["uses"]})
+        key, wanted, change = (
+            key_of_inputs(step.inputs),
+            attributes_of_inputs(step.inputs),
+            ChangeInputs.of(step.inputs),
+        )
+        there = {} if change.place is None else {"place": change.place}
+        if change.why:
+            at, uses = self.clock.now().isoformat(), " ".join(change.uses)
+            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **there, "at": at, "uses": uses})
         if identity_after(key.identity, wanted) != key.identity:
             self.journal.append("key-renamed", {**rename_record(key, wanted), **there})
 
-    def _look_changed(self, step: Step, found: StepResults) -> StepResults | None:
+    def _look_changed(self, step: Step, results: StepResults) -> StepResults | None:
         wanted, key = attributes_of_inputs(step.inputs), key_of_inputs(step.inputs)
         identity = identity_after(key.identity, wanted)
-        same = self._find_same(step, found, Key(identity=identity, key_type="", material=key.material))
+        same = self._find_same(step, results, Key(identity=identity, key_type="", material=key.material))
         flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
         done = same and all((name in same.attributes) is value for name, value in flags.items())
         return {} if done else None
 
-    def _find_same(self, step: Step, found: StepResults, key: Key) -> Key | None:
+    def _find_same(self, step: Step, results: StepResults, key: Key) -> Key | None:
         """The object as the token lists it, or None."""
         identity = key.identity
-        template = {"label": identity.label, "id": identity.key_id}
+        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+            listed = token.objects.find({"label": identity.label, "id": identity.key_id})
+        return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
 
-        def look(token: Token) -> Key | None:
-            listed = token.objects.find(template)
-            return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
 
-        return self._with_token(step, found, look)
-
-    def _with_token(self, step: Step, found: StepResults, work: Callable[[Token], T]) -> T:
-        with self.use(PlannedTokens).opened(
-            step.inputs, found.get("cluster_id"), (self.connection.time_limit or STEP_SECONDS)
-        ) as (_, token):
-            return work(token)
+def _count_or_name(keys: Sequence[Key]) -> str:
+    return str(keys[0].identity) if len(keys) == 1 else f"{len(keys)} keys"

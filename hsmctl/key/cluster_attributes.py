@@ -22,6 +22,7 @@ from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
+from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text
 from hsmctl.token.rules.key_data import Value
@@ -30,9 +31,6 @@ from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
-
-STEP_SECONDS = 60.0
-"""Time limit of one step of a change, unless the command has its own."""
 
 
 class KeyAttributes(Service):
@@ -78,7 +76,7 @@ class KeyAttributes(Service):
         """Log in as the owner of the keys on the first client host that answers; also return the host's name."""
         login = self.connection.login(replica)
         with (
-            alarm((self.connection.time_limit or STEP_SECONDS), time_limit_error),
+            alarm(step_seconds(self.connection), time_limit_error),
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):

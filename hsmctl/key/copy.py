@@ -16,28 +16,26 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
-from hsmctl.base.errors import Conflict, DeviceError, Partial
+from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.connection import Service
-from hsmctl.key.keys import Keys
 from hsmctl.key.new_keys import narrowed, rejected
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
-from hsmctl.key.rules.change_steps import KeyAction, key_of_inputs
+from hsmctl.key.replication_check import replication_check
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_of_inputs
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
     TokenContent,
-    arrival_step,
     check_copyable,
     check_direction,
     check_keys,
     copy_step,
     copy_template,
-    identities_of_inputs,
     only_related,
     proof_in,
     public_keys_of,
@@ -47,7 +45,7 @@ from hsmctl.key.rules.copy_rules import (
 from hsmctl.key.rules.rights import as_words, restrictions_of
 from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ProofKind
+from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
@@ -96,7 +94,10 @@ class KeyCopy(Service):
             cluster_id=target.cluster_id,
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
-            steps=(*(copy_step(key, source, target, one | other) for key in whole), *arrival_step(whole, target)),
+            steps=(
+                *(copy_step(key, source, target, one | other) for key in whole),
+                *replication_check(whole, target.replica, target.cluster_id),
+            ),
             preconditions=(
                 *check_direction(source, target, here, there),
                 *check_copyable(whole, here.keys),
@@ -108,6 +109,10 @@ class KeyCopy(Service):
     def runners(self) -> Mapping[str, Runner]:
         """How to run the copy steps."""
         return {KeyAction.COPY_KEY: Runner(run=self._run, look=self._look, uses=token_uses, upgrade=with_serials)}
+
+    @property
+    def _transport(self) -> KeyTransport:
+        return self.use(KeyTransport)
 
     def _seen(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
         """The content of a token, and the inputs that identify it."""
@@ -121,7 +126,7 @@ class KeyCopy(Service):
     def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
         if key.identity.object_class not in SECRET:
-            yield f"creating {uri_of(key.identity)} on {step.inputs['to']}"
+            yield f"creating {uri_of(key.identity)} on {TokenInputs.at(step.inputs, 'to').name}"
             self._create_public(step, key)
             return {}
         listed = yield from self._copy_secret(step, key)
@@ -141,7 +146,7 @@ class KeyCopy(Service):
         key = key_of_inputs(step.inputs)
         for end in ("from", "to"):
             with self._opened(step, end) as (replica, token):
-                self.use(KeyTransport).delete_leftovers(replica, token)
+                self._transport.delete_leftovers(replica, token)
         with self._opened(step, "to") as (target, token):
             if not token.objects.find(_search_attributes(key)):
                 return None
@@ -159,48 +164,48 @@ class KeyCopy(Service):
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it."""
-        with self.use(KeyTransport).reserved() as name:
+        with self._transport.reserved() as name:
             with self._opened(step, "to") as (target, token):
-                self.use(KeyTransport).delete_leftovers(target, token)
-                self.use(KeyTransport).begin(target, token, name)
+                self._transport.delete_leftovers(target, token)
+                self._transport.begin(target, token, name)
             try:
                 yield f"{target.name} generates a temporary key pair"
                 with self._opened(step, "to") as (target, token):
-                    numbers, there = self.use(KeyTransport).create_key_pair(token, name), token.objects.describe()
-                yield f"{step.inputs['from']} wraps {uri_of(key.identity)}"
+                    numbers, there = self._transport.create_key_pair(token, name), token.objects.describe()
+                yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
                 with self._opened(step, "from") as (source, token):
                     _check_earlier_plan(step, token.objects.describe(), there)
-                    parcel = self._wrap(source, token, key, numbers, there)
+                    wrapped = self._wrap(source, token, key, numbers, there)
                 yield f"{target.name} unwraps it"
                 with self._opened(step, "to") as (target, token):
-                    self._unwrap(target, token, name, parcel)
+                    self._unwrap(target, token, name, wrapped)
             finally:
                 with self._opened(step, "to") as (target, token):
-                    self.use(KeyTransport).end(target, token, name)
-        return parcel.listed
+                    self._transport.end(target, token, name)
+        return wrapped.listed
 
     def _wrap(
         self, source: Replica, token: Token, key: Key, numbers: dict[str, bytes], there: TokenFacts
     ) -> _WrappedKey:
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
-        self.use(KeyTransport).delete_leftovers(source, token)
+        self._transport.delete_leftovers(source, token)
         here = token.objects.describe()
         listed = _find_unchanged(token, key, source)
-        with self.use(KeyTransport).temporary(source, token) as name:
-            between = self.use(KeyTransport).create_aes_key(token, name)
+        with self._transport.temporary(source, token) as name:
+            between = self._transport.create_aes_key(token, name)
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
             sealing = token.objects.create({**public, **numbers, "encrypt": False, "verify": False})
             hash_name = oaep_hash(here, there)
             sealed = token.uses.wrap(sealing, between, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
             return _WrappedKey(sealed, token.uses.wrap(between, listed, aes_key_wrap(here)).data, listed, hash_name)
 
-    def _unwrap(self, target: Replica, token: Token, name: TransportName, parcel: _WrappedKey) -> None:
+    def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> None:
         """Unwrap the key with its original attributes; a copy that differs is deleted."""
-        facts, listed = token.objects.describe(), parcel.listed
+        facts, listed = token.objects.describe(), wrapped.listed
         _check_free(token, listed, target)
-        between = self.use(KeyTransport).unwrap_aes_key(token, parcel.sealed, parcel.hash_name, name)
+        between = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
         try:
-            copy = token.uses.unwrap(between, parcel.data, aes_key_wrap(facts), _template(token, listed))
+            copy = token.uses.unwrap(between, wrapped.data, aes_key_wrap(facts), _template(token, listed))
         except DeviceError as error:
             if not (kept := restrictions_of(listed)):
                 raise
@@ -233,13 +238,14 @@ class KeyCopy(Service):
         return _PROVED if here.value == there.value else ""
 
     def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
-        return self.use(PlannedTokens).opened(step.inputs, step.inputs[f"{end}_cluster"], _SECONDS, end)
+        return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
 
 
 def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None:
     """Plans of earlier versions cannot identify a token without a serial number, so check the direction again."""
-    if not step.inputs.keys() >= {"from_token", "to_token"} and is_software(there) and not is_software(here):
-        why = f"{step.inputs['to']} is a software token"
+    source, target = TokenInputs.at(step.inputs, "from"), TokenInputs.at(step.inputs, "to")
+    if None in (source.token, target.token) and is_software(there) and not is_software(here):
+        why = f"{target.name} is a software token"
         raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
 
 
@@ -290,53 +296,3 @@ def _search_attributes(key: Key) -> dict[str, Value]:
     """The attributes by which a token finds this object, or another with the same name."""
     identity = key.identity
     return {"label": identity.label, "id": identity.key_id, "class": CLASS_NUMBERS[identity.object_class]}
-
-
-_SECONDS_REPLICATION_CHECK = 30.0
-"""Maximum time until every HSM lists the keys."""
-
-
-class ReplicationCheck(Service):
-    """Checks that every HSM of a cluster lists keys."""
-
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """How to run the steps of `copy_rules.arrival_step`."""
-        return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses)}
-
-    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Find the HSMs that list the keys.
-
-        Raises:
-            Conflict: The HSM that the keys were copied to does not list them.
-            Partial: Another HSM does not list them in time, or cannot be read; running the step again repeats the
-            check.
-        """
-        cluster_id, service = step.inputs["to_cluster"], self.use(Keys)
-        first = self.connection.replica(step.inputs["to"], cluster_id)
-        others = [each for each in self._replicas_of(cluster_id) if each.cluster_id == cluster_id and each != first]
-        yield f"checking {', '.join(each.name for each in (first, *others))}"
-        keys = _find_keys(
-            identities_of_inputs(step.inputs),
-            service.list([first], seconds=_SECONDS_REPLICATION_CHECK).inventory.keys,
-            first,
-        )
-        seen = service.seen(keys, (first, *others), seconds=_SECONDS_REPLICATION_CHECK)
-        if seen.missing_on:
-            what = f"not every HSM of {cluster_id} lists the copied keys"
-            why = f"seen on {', '.join(seen.seen_on) or 'none'}, not in time on {', '.join(seen.missing_on)}"
-            raise Partial(what, why, f"hsmctl sync check {cluster_id}")
-        # Being listed is a report by the HSM, not a proof.
-        return {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}
-
-    def _replicas_of(self, cluster_id: str) -> Sequence[Replica]:
-        return self.connection.replicas(self.account.cluster(cluster_id))
-
-
-def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], where: Replica) -> tuple[Key, ...]:
-    """The wanted keys, as the HSM that they were copied to lists them."""
-    found = tuple(key for key in keys if key.identity in wanted)
-    gone = {*wanted} - {key.identity for key in found}
-    if gone:
-        raise Conflict(f"{gone.pop()} is gone", f"{where.name} does not list it", "hsmctl key list")
-    return found

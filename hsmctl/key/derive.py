@@ -6,24 +6,19 @@ Each request uses only the named key, once.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
-from hsmctl.key.import_export import check_name_is_free
-from hsmctl.key.new_keys import narrowed
+from hsmctl.key.new_keys import check_name_is_free, narrowed
+from hsmctl.key.refusals import explained_use
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
-from hsmctl.key.use_errors import explained_use
-from hsmctl.token.rules.key import KeyKind, ObjectClass
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Peer
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import DERIVES, Mechanism
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported, find_one
-
-if TYPE_CHECKING:
-    from hsmctl.token.io.agent_tokens import Token
-    from hsmctl.token.rules.key import Key
-    from hsmctl.token.rules.replica import Replica
 
 _KEPT = frozenset({"CKR_KEY_FUNCTION_NOT_PERMITTED", "CKR_ATTRIBUTE_SENSITIVE", "CKR_TEMPLATE_INCONSISTENT"})
 """Return values of tokens that do not reveal a derived secret."""

@@ -6,14 +6,14 @@ import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import text_of
 from hsmctl.connection import Service
 from hsmctl.key.io.public_keys import rsa_encrypted
+from hsmctl.key.refusals import explained_use, wrong_input
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
-from hsmctl.key.use_errors import explained_use, wrong_input
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import (
     GCM_IV_BYTES,
     GCM_MOST,
@@ -25,16 +25,12 @@ from hsmctl.token.rules.algorithms import (
     ctr_crypted,
     new_iv,
 )
-from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import hash_size, oaep_message
 from hsmctl.token.token_opener import find_one
-
-if TYPE_CHECKING:
-    from hsmctl.token.io.agent_tokens import Token
-    from hsmctl.token.rules.key import Key
-    from hsmctl.token.rules.replica import Replica
 
 _ENCRYPTS = (ObjectClass.SECRET, ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 _DECRYPTS = (ObjectClass.SECRET, ObjectClass.PRIVATE)

@@ -10,13 +10,13 @@ from dataclasses import replace
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
-from hsmctl.key.import_errors import explain_unsupported_type, missing_attributes_error
-from hsmctl.key.key_pairs import KeyPairs
-from hsmctl.key.new_keys import narrowed
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.key_pairs import public_key_of, shown_public_key
+from hsmctl.key.new_keys import check_name_is_free, narrowed
+from hsmctl.key.refusals import explain_unsupported_type, explained_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
 from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
-from hsmctl.key.use_errors import explained_use
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
@@ -43,6 +43,9 @@ _NO_PLAINTEXT = frozenset(
 _WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
 _UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
+_KIND = ("class", "key_type")
+_EDWARDS, _MONTGOMERY = 0x40, 0x41
+
 
 class KeyMove(Service):
     """Moves single keys between files and a token."""
@@ -62,7 +65,7 @@ class KeyMove(Service):
 
         def work(replica: Replica, token: Token) -> Key:
             check_name_is_free(token, replica, wanted, imported.object_class)
-            self._check_same_pair(replica, token, imported, wanted)
+            _check_same_pair(replica, token, imported, wanted)
             self.use(KeyTransport).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
@@ -79,7 +82,6 @@ class KeyMove(Service):
         Raises:
             UsageError: The object is secret, or does not exist in this format.
         """
-        from hsmctl.key.io.key_files import KeyFormats
 
         def look(replica: Replica, token: Token) -> tuple[Key, bytes]:
             classes = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
@@ -89,7 +91,7 @@ class KeyMove(Service):
                     f"cannot export {key.identity}", "secret keys can only be exported wrapped", "hsmctl key wrap"
                 )
             if key.identity.object_class is ObjectClass.PRIVATE:
-                return key, KeyFormats().encoded(self.use(KeyPairs).public(token, key), encoding)
+                return key, KeyFormats().encoded(public_key_of(token, key), encoding)
             return key, KeyFormats().public(key, token.objects.values(key), encoding)
 
         return self.connection.token_opener.look(replicas, seconds, look)
@@ -161,26 +163,11 @@ class KeyMove(Service):
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
-    def _check_same_pair(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
-        """Refuse an id that would join a key or certificate to the parts of another key pair."""
-        if not imported.public_key or not wanted.key_id or wanted.allow_duplicate:
-            return
-        for key in token.objects.find({"id": wanted.key_id}):
-            if self.use(KeyPairs).shown(token, key) not in (b"", imported.public_key):
-                why = f"{replica.name} has the {key.identity.object_class} {key.identity} with it"
-                raise Conflict(
-                    f"id {wanted.key_id.hex()} is taken",
-                    f"{why}, and the file belongs to another private key",
-                    "choose another --id",
-                )
-
     @contextmanager
     def _public_half(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> Iterator[None]:
         """Create the public key of a private one that does not show it, and delete it if the private one is refused."""
         beside = token.objects.find({"class": 2, "id": wanted.key_id}) if imported.public else ()
-        if imported.public is None or any(
-            self.use(KeyPairs).shown(token, key) == imported.public_key for key in beside
-        ):
+        if imported.public is None or any(shown_public_key(token, key) == imported.public_key for key in beside):
             yield
             return
         made = self._created(replica, token, imported.public, public_template(imported.public, wanted))
@@ -202,22 +189,30 @@ class KeyMove(Service):
 
     def _unsealed(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
         """Wrap the key here with a temporary key pair of the token, and unwrap it there."""
-        from hsmctl.key.io.key_files import KeyFormats
-
-        facts = token.objects.describe()
+        facts, transport = token.objects.describe(), self.use(KeyTransport)
         wrap, hash_name = aes_key_wrap(facts), oaep_hash(facts)
         kept = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
-        with self.use(KeyTransport).temporary(replica, token) as name:
-            values = self.use(KeyTransport).create_key_pair(token, name)
+        with transport.temporary(replica, token) as name:
+            values = transport.create_key_pair(token, name)
             sealed, data = KeyFormats().seal(
                 values["modulus"], values["public_exponent"], hash_name, imported.wrapped_form
             )
-            between = self.use(KeyTransport).unwrap_aes_key(token, sealed, hash_name, name)
+            between = transport.unwrap_aes_key(token, sealed, hash_name, name)
             return narrowed(token, token.uses.unwrap(between, data, wrap, kept), kept)
 
 
-_KIND = ("class", "key_type")
-_EDWARDS, _MONTGOMERY = 0x40, 0x41
+def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
+    """Refuse an id that would join a key or certificate to the parts of another key pair."""
+    if not imported.public_key or not wanted.key_id or wanted.allow_duplicate:
+        return
+    for key in token.objects.find({"id": wanted.key_id}):
+        if shown_public_key(token, key) not in (b"", imported.public_key):
+            why = f"{replica.name} has the {key.identity.object_class} {key.identity} with it"
+            raise Conflict(
+                f"id {wanted.key_id.hex()} is taken",
+                f"{why}, and the file belongs to another private key",
+                "choose another --id",
+            )
 
 
 def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:
@@ -232,24 +227,3 @@ def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str,
     if template.get("key_type") != _MONTGOMERY or token.objects.describe().offers("EC_MONTGOMERY_KEY_PAIR_GEN"):
         return {}
     return {"key_type": _EDWARDS}
-
-
-def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, object_class: ObjectClass) -> None:
-    """Reject a label or id that another object of the same class has: the two could not be told apart.
-
-    Raises:
-        Conflict: The label or id is already in use.
-    """
-    if wanted.allow_duplicate:
-        return
-    # A renewed certificate has the id of its key, as the old one does.
-    unique_id = b"" if object_class is ObjectClass.CERTIFICATE else wanted.key_id
-    for attribute, value in (("label", wanted.label), ("id", unique_id)):
-        for key in token.objects.find({attribute: value}) if value else ():
-            if key.identity.object_class is object_class:
-                shown = value.hex() if attribute == "id" else str(key.identity)
-                raise Conflict(
-                    f"{attribute} {shown} is taken",
-                    f"{replica.name} has {key.algorithm} {key.identity}",
-                    "choose another, or use --allow-duplicate",
-                )

@@ -1,4 +1,4 @@
-"""Finds the public key of a private one.
+"""Finds the public key of a private one. Public keys are DER.
 
 An RSA key shows it. For other keys it is in a public object or, after keytool, only in a certificate. A unique id joins
 the two. Where only a label does, or several keys share the id, the private key signs random data to decide.
@@ -9,93 +9,93 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 
+from cryptography.hazmat.primitives.serialization import load_der_public_key
+
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
-from hsmctl.connection import Service
+from hsmctl.key.io.certificates import certified_key
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.public_keys import signed_by
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
 
 
-class KeyPairs(Service):
-    """Joins private keys, public keys and certificates by value. Public keys are DER."""
+def known_public_key(token: Token, key: Key) -> bytes:
+    """The public key of an object as far as it is known without using a key; else empty."""
+    if own := shown_public_key(token, key):
+        return own
+    beside = token.objects.find({"id": key.identity.key_id}) if key.identity.key_id else ()
+    if sum(each.identity.object_class is ObjectClass.PRIVATE for each in beside) != 1:
+        return b""
+    halves = [each for each in beside if each.identity.object_class is ObjectClass.PUBLIC]
+    found = _all_shown(token, halves or beside)
+    return found[0] if len(found) == 1 else b""
 
-    def known(self, token: Token, key: Key) -> bytes:
-        """The public key of an object as far as it is known without using a key; else empty."""
-        if own := self.shown(token, key):
-            return own
-        beside = token.objects.find({"id": key.identity.key_id}) if key.identity.key_id else ()
-        if sum(each.identity.object_class is ObjectClass.PRIVATE for each in beside) != 1:
-            return b""
-        halves = [each for each in beside if each.identity.object_class is ObjectClass.PUBLIC]
-        found = self._all_shown(token, halves or beside)
-        return found[0] if len(found) == 1 else b""
 
-    def public(self, token: Token, key: Key) -> bytes:
-        """The public key of an object.
+def public_key_of(token: Token, key: Key) -> bytes:
+    """The public key of an object.
 
-        Raises:
-            Conflict: It is not on the token.
-        """
-        if known := self.known(token, key):
-            return known
-        candidates = self._all_shown(token, named_alike(token, key))
-        if "sign" in key.attributes and (proved := self._proved(token, key, candidates)):
-            return proved
+    Raises:
+        Conflict: It is not on the token.
+    """
+    if known := known_public_key(token, key):
+        return known
+    candidates = _all_shown(token, named_alike(token, key))
+    if "sign" in key.attributes and (proved := _proved(token, key, candidates)):
+        return proved
+    raise _missing(key)
+
+
+def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes:
+    """The one of these public keys that belongs to an object; empty if none does.
+
+    Raises:
+        Conflict: The object's public key is not on the token, and it may not sign.
+    """
+    if known := known_public_key(token, key):
+        return known if known in candidates else b""
+    if "sign" not in key.attributes:
         raise _missing(key)
+    return _proved(token, key, candidates)
 
-    def own(self, token: Token, key: Key, candidates: Sequence[bytes]) -> bytes:
-        """The one of these public keys that belongs to an object; empty if none does.
 
-        Raises:
-            Conflict: The object's public key is not on the token, and it may not sign.
-        """
-        if known := self.known(token, key):
-            return known if known in candidates else b""
-        if "sign" not in key.attributes:
-            raise _missing(key)
-        return self._proved(token, key, candidates)
+def shown_public_key(token: Token, key: Key) -> bytes:
+    """The public key in an object's own values; empty if they have none."""
+    values = token.objects.values(key)
+    if key.identity.object_class is ObjectClass.CERTIFICATE:
+        return certified_key(values.get("value", b""))
+    try:
+        return KeyFormats().public(key, values, "der")
+    except UsageError:
+        return b""
 
-    def shown(self, token: Token, key: Key) -> bytes:
-        """The public key in an object's own values; empty if they have none."""
-        from hsmctl.key.io.certificates import CertificateMaker
-        from hsmctl.key.io.key_files import KeyFormats
 
-        values = token.objects.values(key)
-        if key.identity.object_class is ObjectClass.CERTIFICATE:
-            return self.use(CertificateMaker).public_key(values.get("value", b""))
-        try:
-            return KeyFormats().public(key, values, "der")
-        except UsageError:
-            return b""
+def signer(token: Token, private: Key) -> Sign:
+    """The function that signs with a key, in the format for X.509."""
 
-    def signer(self, token: Token, private: Key) -> Sign:
-        """The function that signs with a key, in the format for X.509."""
-        from hsmctl.key.io.key_files import KeyFormats
+    def sign(data: bytes, algorithm: str, digest: str) -> bytes:
+        how = signing_method(private, algorithm, digest or "sha256")
+        given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
+        made = token.uses.use("sign", private, how.mechanism, given).data
+        return KeyFormats().der_signature(made) if how.algorithm == "ecdsa" else made
 
-        def sign(data: bytes, algorithm: str, digest: str) -> bytes:
-            how = signing_method(private, algorithm, digest or "sha256")
-            given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
-            made = token.uses.use("sign", private, how.mechanism, given).data
-            return KeyFormats().der_signature(made) if how.algorithm == "ecdsa" else made
+    return sign
 
-        return sign
 
-    def _all_shown(self, token: Token, keys: Sequence[Key]) -> list[bytes]:
-        return list(dict.fromkeys(filter(None, (self.shown(token, each) for each in keys))))
+def _all_shown(token: Token, keys: Sequence[Key]) -> list[bytes]:
+    return list(dict.fromkeys(filter(None, (shown_public_key(token, each) for each in keys))))
 
-    def _proved(self, token: Token, private: Key, candidates: Sequence[bytes]) -> bytes:
-        from hsmctl.key.io.certificates import CertificateMaker
 
-        if not any(candidates):
-            return b""
-        data = b"hsmctl key pair test " + secrets.token_bytes(32)
-        signature = self.signer(token, private)(data, "", "sha256")
-        return next(
-            (each for each in candidates if each and self.use(CertificateMaker).signed_by(each, data, signature)),
-            b"",
-        )
+def _proved(token: Token, private: Key, candidates: Sequence[bytes]) -> bytes:
+
+    if not any(candidates):
+        return b""
+    data = b"hsmctl key pair test " + secrets.token_bytes(32)
+    signature = signer(token, private)(data, "", "sha256")
+    fitting = (each for each in candidates if each and signed_by(load_der_public_key(each), data, signature, "sha256"))
+    return next(fitting, b"")
 
 
 def named_alike(token: Token, key: Key) -> list[Key]:

@@ -8,14 +8,14 @@ from dataclasses import dataclass, field
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.connection import Service
-from hsmctl.key.import_errors import generate_or_explain
 from hsmctl.key.new_keys import narrowed_to_spec
+from hsmctl.key.refusals import generate_or_explain
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Replica
-from hsmctl.token.token_opener import TokenOpener, time_share
+from hsmctl.token.token_opener import no_hsm_error, time_share
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,13 +55,13 @@ class Keys(Service):
             Denied: A replica refused the login; the PIN is not tried on another.
             HsmctlError: No replica answered; this is the last one's error.
         """
-        error: Exception = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
-        door = TokenOpener(clock=self.clock, tokens=self.connection.tokens, login=self.connection.login)
-        deadline = door.deadline(replicas, seconds)
-        for place, replica in enumerate(replicas):
-            share = time_share(deadline, self.clock, len(replicas) - place - 1)
+        error: Exception = no_hsm_error()
+        opener = self.connection.token_opener
+        deadline = opener.deadline(replicas, seconds)
+        for index, replica in enumerate(replicas):
+            share = time_share(deadline, self.clock, len(replicas) - index - 1)
             try:
-                return door.look([replica], share, lambda at, token: Listing(replica=at, inventory=token.inventory()))
+                return opener.look([replica], share, lambda at, token: Listing(replica=at, inventory=token.inventory()))
             except (Conflict, DeviceError, Unreachable) as failed:
                 error = Unreachable(replica.name, replica.absent, "hsmctl hsm list") if replica.absent else failed
         raise error
@@ -79,14 +79,14 @@ class Keys(Service):
         check_spec(spec)
         break_glass = self.connection.check_may_write()
         if not replicas:
-            raise Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+            raise no_hsm_error()
         login = self.connection.login(replicas[0])
         deadline = self.clock.monotonic() + seconds
         for reading in self.use(ReplicaChecks).readings(replicas, seconds=seconds):
             if isinstance(reading.outcome, Ok) and not allow_duplicate:
                 _check_name_is_free(spec, reading.outcome.value, reading.replica)
-        place = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
-        self.journal.append("key-generate", {"spec": spec, **place, "break_glass": break_glass})
+        where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
+        self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
         keys = self._make(replicas[0], login, spec, deadline)
         made = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
         self.journal.append("key-generated", {"label": spec.label, "seen_on": made.seen_on})

@@ -35,11 +35,11 @@ class KeyLinter(Service):
             return alone
         return judge(keys, wanted, replace(beside, reports=self._reports(replica)))
 
-    def origins(self, replica: Replica, places: Sequence[str]) -> KeyOrigins | Doubt:
+    def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:
         """The keys' ages from this machine's records; the journal's are more precise than those of checks."""
         try:
             seen = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
-            return {**seen, **journal_origins(self.journal.records(), replica.cluster_id, places)}
+            return {**seen, **journal_origins(self.journal.records(), replica.cluster_id, replica_names)}
         except HsmctlError as error:
             return _doubt("cannot read this machine's records", error)
 

@@ -1,6 +1,7 @@
-"""Checks every new key: tokens ignore parts of a template, and none may give a key more rights than were asked for.
+"""Checks new keys: their names must be free, and their rights those that were asked for.
 
-NSS permits all uses of an unwrapped RSA key; openCryptoki makes every unwrapped key extractable and not sensitive.
+Tokens ignore parts of a template: NSS permits all uses of an unwrapped RSA key, and openCryptoki makes every unwrapped
+key extractable and not sensitive.
 """
 
 from __future__ import annotations
@@ -9,9 +10,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from hsmctl.base.errors import Conflict, DeviceError
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import Key, KeySpec
+from hsmctl.token.rules.key import Key, KeySpec, ObjectClass
+from hsmctl.token.rules.replica import Replica
+
+_REMOVE = "do not use it; hsmctl key list shows it"
 
 
 def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:
@@ -33,9 +38,9 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
 def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
     """As `narrowed`, for a generated key; if one half of a pair keeps a right, both are deleted."""
     done = list(keys)
-    for place, key in enumerate(keys):
+    for index, key in enumerate(keys):
         try:
-            done[place] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class), delete=delete)
+            done[index] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class), delete=delete)
         except Conflict as error:
             left = [other for other in done if delete and other is not key and not _deleted(token, other)]
             if left:
@@ -52,12 +57,30 @@ def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, del
     return Conflict(what, f"{why}; the object is still on the token", _REMOVE)
 
 
-_REMOVE = "do not use it; hsmctl key list shows it"
-
-
 def _deleted(token: Token, key: Key) -> bool:
     try:
         token.objects.destroy(key)
     except DeviceError:
         return False
     return True
+
+
+def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, object_class: ObjectClass) -> None:
+    """Reject a label or id that another object of the same class has: the two could not be told apart.
+
+    Raises:
+        Conflict: The label or id is already in use.
+    """
+    if wanted.allow_duplicate:
+        return
+    # A renewed certificate has the id of its key, as the old one does.
+    unique_id = b"" if object_class is ObjectClass.CERTIFICATE else wanted.key_id
+    for attribute, value in (("label", wanted.label), ("id", unique_id)):
+        for key in token.objects.find({attribute: value}) if value else ():
+            if key.identity.object_class is object_class:
+                shown = value.hex() if attribute == "id" else str(key.identity)
+                raise Conflict(
+                    f"{attribute} {shown} is taken",
+                    f"{replica.name} has {key.algorithm} {key.identity}",
+                    "choose another, or use --allow-duplicate",
+                )

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.uses import Uses
-from hsmctl.connection import Service
+from hsmctl.connection import Connection, Service
+from hsmctl.key.rules.change_steps import TokenInputs
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
-_HINT = "resume it with the context and configuration with which it was started, or abandon it"
+_STEP_SECONDS = 60.0
+_FIX = "resume it with the context and configuration with which it was started, or abandon it"
+
+
+def step_seconds(connection: Connection) -> float:
+    """The time limit of one step: the command's, if it has one."""
+    return connection.time_limit or _STEP_SECONDS
 
 
 def token_uses(step: Step, _: StepResults) -> Uses:
@@ -28,7 +35,7 @@ class PlannedTokens(Service):
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
         """The inputs by which a step recognizes this token and its user."""
         user = self.connection.login(replica).user
-        return {end: replica.name, f"{end}_token": exact_identity(replica, token), f"{end}_user": user}
+        return TokenInputs(name=replica.name, token=exact_identity(replica, token), user=user).stored_as(end)
 
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
         """The replica of a step; it is not contacted.
@@ -36,11 +43,12 @@ class PlannedTokens(Service):
         Raises:
             Conflict: The context has no such replica, or logs in as another user, who has other keys.
         """
-        replica = self.connection.replica(inputs[end], cluster_id or None)
+        planned = TokenInputs.at(inputs, end)
+        replica = self.connection.replica(planned.name, cluster_id or None)
         user = self.connection.login(replica).user
-        if (planned := inputs.get(f"{end}_user", user)) != user:
-            why = f"the plan was made as {planned or 'no user'}, the context has {user or 'no user'}"
-            raise Conflict(f"{replica.name} has another user now", why, _HINT)
+        if planned.user not in (None, user):
+            why = f"the plan was made as {planned.user or 'no user'}, the context has {user or 'no user'}"
+            raise Conflict(f"{replica.name} has another user now", why, _FIX)
         return replica
 
     @contextmanager
@@ -54,8 +62,13 @@ class PlannedTokens(Service):
         """
         with self.connection.token_opener.opened([self.replica(inputs, cluster_id, end)], seconds) as (replica, token):
             # Plans of earlier versions have the permanent identity, or only the name.
-            for name, identity in ((f"{end}_token", exact_identity), ("place", permanent_identity)):
-                if name in inputs and (now := identity(replica, token)) != inputs[name]:
-                    why = f"the plan was made for {inputs[name]}, this is {now}"
-                    raise Conflict(f"{replica.name} is another token now", why, _HINT)
+            exact, permanent = TokenInputs.at(inputs, end).token, inputs.get("place")
+            for planned, identity in ((exact, exact_identity), (permanent, permanent_identity)):
+                if planned is not None and (now := identity(replica, token)) != planned:
+                    why = f"the plan was made for {planned}, this is {now}"
+                    raise Conflict(f"{replica.name} is another token now", why, _FIX)
             yield replica, token
+
+    def opened_for(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:
+        """Open the only token of a step, for the time that a step may take."""
+        return self.opened(step.inputs, results.get("cluster_id"), step_seconds(self.connection))

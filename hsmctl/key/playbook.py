@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
-from hsmctl.key.change import KeyChange, KeyChangeRunners
-from hsmctl.key.copy import KeyCopy, ReplicationCheck
+from hsmctl.key.change import KeyChange
+from hsmctl.key.copy import KeyCopy
+from hsmctl.key.replication_check import ReplicationCheck
 from hsmctl.key.rotation import KeyRotate
 
 
@@ -15,7 +16,7 @@ class KeySteps(Service):
     def playbook(self) -> Playbook:
         """The steps of all plans for keys."""
         use = self.use
-        parts = use(KeyChangeRunners), use(KeyCopy), use(ReplicationCheck), use(KeyRotate)
+        parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyRotate)
         return Playbook(
             {action: runner for part in parts for action, runner in part.runners.items()}, use(KeyChange).readers
         )

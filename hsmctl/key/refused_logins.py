@@ -30,7 +30,7 @@ class RefusedLogins(Service):
                 "hsmctl login status",
             )
         if found:
-            logins = [{"realm": each.realm, "user": each.user, "refused_by": each.replica} for each in found]
+            logins = [{"realm": each.cluster_or_token, "user": each.user, "refused_by": each.replica} for each in found]
             self.journal.append("login-reset", {"logins": logins})
             self.connection.breaker.reset(found)
         return found

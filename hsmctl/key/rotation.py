@@ -17,12 +17,11 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.key.change import ChangeScope, KeyChange
-from hsmctl.key.cluster_attributes import STEP_SECONDS
 from hsmctl.key.keys import Keys
 from hsmctl.key.new_keys import narrowed_to_spec
-from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
+from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import KeyAction, create_step, new_identities, spec_of_inputs
-from hsmctl.key.rules.copy_rules import CopyEnd, arrival_step
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import PAIRED, SIZES, Key, KeyKind, KeySpec, ObjectClass, text
@@ -61,7 +60,7 @@ class KeyRotate(Service):
 
         replica, create, old, taken = self.connection.token_opener.look(scope.replicas, seconds, look)
         new = [Key(identity=each, key_type="") for each in new_identities(spec_of_inputs(create.inputs))]
-        steps = (create, *arrival_step(new, CopyEnd(replica=replica, cluster_id=scope.cluster_id)))
+        steps = (create, *replication_check(new, replica, scope.cluster_id))
         why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}" if taken else ""
         free = Precondition(what=f"the label {label} is free", holds=not taken, why=why, fix="choose another --label")
         if disable:
@@ -80,22 +79,18 @@ class KeyRotate(Service):
         """How to run the steps of these plans."""
         return {KeyAction.MAKE_KEY: Runner(run=self._make, look=self._look, uses=token_uses)}
 
-    def _make(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _make(self, step: Step, results: StepResults) -> Wait[StepResults]:
         spec = spec_of_inputs(step.inputs)
         yield f"creating {text(spec.label)}"
-        with self.use(PlannedTokens).opened(
-            step.inputs, found.get("cluster_id"), (self.connection.time_limit or STEP_SECONDS)
-        ) as (replica, _):
+        with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
             replicas = [replica]
-        self.use(Keys).generate(replicas, spec, seconds=(self.connection.time_limit or STEP_SECONDS))
+        self.use(Keys).generate(replicas, spec, seconds=step_seconds(self.connection))
         return {"made": uri_of(new_identities(spec)[0])}
 
-    def _look(self, step: Step, found: StepResults) -> StepResults | None:
+    def _look(self, step: Step, results: StepResults) -> StepResults | None:
         """Check by id and label whether the key was created, check its rights, and record it in the journal."""
         spec = spec_of_inputs(step.inputs)
-        with self.use(PlannedTokens).opened(
-            step.inputs, found.get("cluster_id"), (self.connection.time_limit or STEP_SECONDS)
-        ) as (replica, token):
+        with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             listed = token.objects.find({"label": spec.label, "id": spec.key_id})
             made = [key for key in listed if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.

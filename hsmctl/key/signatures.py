@@ -8,26 +8,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import verified
-from hsmctl.key.key_pairs import KeyPairs
+from hsmctl.key.key_pairs import public_key_of
+from hsmctl.key.refusals import explained_use
 from hsmctl.key.rules.algorithm_options import SignatureOptions
-from hsmctl.key.use_errors import explained_use
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import BLOCK, ORDER_BYTES, Signing, at_most, signature_input
-from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
 from hsmctl.token.token_opener import find_one
-
-if TYPE_CHECKING:
-    from hsmctl.token.io.agent_tokens import Token
-    from hsmctl.token.rules.key import Key
-    from hsmctl.token.rules.replica import Replica
 
 _VERIFIES = (ObjectClass.PUBLIC, ObjectClass.SECRET, ObjectClass.PRIVATE)
 _WHOLE_MOST = 4_000_000
@@ -94,7 +90,7 @@ class KeyUse(Service):
             key = find_one(token, name, _VERIFIES, replica.name)
             how = options.method(key)
             given = _token_input(token, how, parts, options)
-            plain = self._raw_signature(key, how, signature, der=options.der)
+            plain = _raw_signature(key, how, signature, der=options.der)
             size = _signature_size(key, how)
             if not plain or (size and len(plain) != size):
                 other_form = " and is not valid ASN.1" * (how.algorithm == "ecdsa")
@@ -104,31 +100,33 @@ class KeyUse(Service):
                 )
             forms = _rsa_forms(token, key, plain)
             how = _with_found_salt(how, forms) if options.salt == "auto" else how
-            if self._is_valid(token, key, how, given, plain):
+            if _is_valid(token, key, how, given, plain):
                 return None
         if forms and _form(how) not in forms:
             return f"it was made with other options: {forms[0].options}"
         return "the data differs from what was signed" if forms else "wrong key or hash, or changed data or signature"
 
-    def _is_valid(self, token: Token, key: Key, how: Signing, given: bytes | Iterator[bytes], signature: bytes) -> bool:
-        if key.identity.object_class is ObjectClass.PRIVATE and isinstance(given, bytes):
-            return verified(self.use(KeyPairs).public(token, key), how, given, signature)
-        with explained_use(token, "verify", key, how.mechanism):
-            if isinstance(given, bytes):
-                return token.uses.verify(key, how.mechanism, given, signature)
-            return token.uses.verify_mac(key, how.mechanism, given, signature)
 
-    def _raw_signature(self, key: Key, how: Signing, signature: bytes, *, der: bool) -> bytes | None:
-        """The signature as the token takes it; None if it is damaged. ASN.1 is also recognized without `der`."""
-        size = ORDER_BYTES.get(key.curve or "", 0)
-        if how.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
-            return signature
-        try:
-            return KeyFormats().raw_signature(signature, size)
-        except UsageError:
-            if der and len(signature) == 2 * size and not signature.startswith(b"\x30"):
-                raise
-            return None if size or der else signature
+def _is_valid(token: Token, key: Key, how: Signing, given: bytes | Iterator[bytes], signature: bytes) -> bool:
+    if key.identity.object_class is ObjectClass.PRIVATE and isinstance(given, bytes):
+        return verified(public_key_of(token, key), how, given, signature)
+    with explained_use(token, "verify", key, how.mechanism):
+        if isinstance(given, bytes):
+            return token.uses.verify(key, how.mechanism, given, signature)
+        return token.uses.verify_mac(key, how.mechanism, given, signature)
+
+
+def _raw_signature(key: Key, how: Signing, signature: bytes, *, der: bool) -> bytes | None:
+    """The signature as the token takes it; None if it is damaged. ASN.1 is also recognized without `der`."""
+    size = ORDER_BYTES.get(key.curve or "", 0)
+    if how.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
+        return signature
+    try:
+        return KeyFormats().raw_signature(signature, size)
+    except UsageError:
+        if der and len(signature) == 2 * size and not signature.startswith(b"\x30"):
+            raise
+        return None if size or der else signature
 
 
 def _token_input(

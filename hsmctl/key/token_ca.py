@@ -17,7 +17,7 @@ _SECONDS = 60.0
 
 @dataclass(slots=True, kw_only=True)
 class TokenAuthority:
-    """The interface `Authority`, with a key on a token. Each use is written to the journal in advance."""
+    """An `Authority` whose key is on a token. Each use is written to the journal in advance."""
 
     certificates: KeyCertificates
     journal: Journal

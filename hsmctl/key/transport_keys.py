@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Service
@@ -39,7 +40,7 @@ class KeyTransport(Service):
         """Delete the transport keys that ended runs left on this token; return the number of objects."""
         deleted = 0
         for name in self._left(replica, token):
-            with claim(self.connection.settings.state_folder / "locks", name.key_id) as abandoned:
+            with claim(self._locks, name.key_id) as abandoned:
                 try:
                     deleted += self.end(replica, token, name) if abandoned else 0
                 except DeviceError as error:
@@ -50,7 +51,7 @@ class KeyTransport(Service):
     def reserved(self) -> Iterator[TransportName]:
         """A new name, whose keys no other command of this machine deletes while the context lasts."""
         name = TransportName.fresh()
-        with claim(self.connection.settings.state_folder / "locks", name.key_id):
+        with claim(self._locks, name.key_id):
             try:
                 yield name
             except DeviceError as error:
@@ -120,14 +121,18 @@ class KeyTransport(Service):
         how = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
         return narrowed(token, token.uses.unwrap(private[0], sealed, how, {**template, **hidden}), {"sensitive": True})
 
+    @property
+    def _locks(self) -> Path:
+        return self.connection.settings.state_folder / "locks"
+
     def _left(self, replica: Replica, token: Token) -> list[TransportName]:
         """The transport keys of this token and user whose deletion is not recorded."""
         # Older records have the token's permanent identity, the oldest its name in the context.
-        places = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
+        identities = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
         made: dict[str, TransportName] = {}
         for record in self.journal.records():
             if record.get("kind") == "transport-made":
-                if record["place"] in places and record.get("user") in (None, self.connection.login(replica).user):
+                if record["place"] in identities and record.get("user") in (None, self.connection.login(replica).user):
                     made[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))
             elif record.get("kind") == "transport-gone":
                 made.pop(str(record["id"]), None)

@@ -1,18 +1,11 @@
-"""The crypto user that logs in to a token, and logins that were refused.
-
-An object is identified by the `Key` that listed it: its class, id and label, and if those are shared, its fingerprint.
-An operation acts on exactly one object or fails. Every method raises Unreachable if the token did not answer in time,
-and DeviceError, with the CKR name, if the token refused.
-"""
+"""The crypto user that logs in to a token, and logins that were refused."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +20,7 @@ class Login:
 class RefusedLogin:
     """A PIN that was refused and is not tried again."""
 
-    realm: str
+    cluster_or_token: str
     """Whose user it is: the cluster's id, or the token's name."""
     user: str
     replica: str

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.token.rules.replica import Replica
-
-if TYPE_CHECKING:
-    from hsmctl.aws.cluster import Cluster
 
 LAB_PORT = 2223
 """Where an HSM listens (user guide, security groups: 2223 to 2225)."""
@@ -19,8 +16,6 @@ LAB_PORT = 2223
 
 def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
     """The HSMs of a lab's cluster, those that are still being created last."""
-    from hsmctl.aws.cluster import HsmState
-
     staying = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETE_IN_PROGRESS]
     joining = HsmState.CREATE_IN_PROGRESS
     return tuple(
@@ -60,5 +55,5 @@ def _address(entry: TokenEntry) -> str:
     pairs = [f"{name}={quote(value, safe='')}" for name, value in wanted.items() if value]
     pairs += [f"env={quote(f'{name}={value}', safe='')}" for name, value in entry.environment.items()]
     query = f"?{'&'.join(pairs)}" if pairs else ""
-    place = f"ssh:{quote(entry.host)}:" if entry.host else "module:"
-    return f"{place}{quote(entry.module)}{query}"
+    scheme = f"ssh:{quote(entry.host)}:" if entry.host else "module:"
+    return f"{scheme}{quote(entry.module)}{query}"

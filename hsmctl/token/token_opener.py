@@ -46,11 +46,11 @@ class TokenOpener:
             Unreachable: No replica answered.
             DeviceError: The token refused.
         """
-        error: HsmctlError = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+        error: HsmctlError = no_hsm_error()
         end = self.deadline(replicas, seconds)
         asked = [replica for replica in replicas if not replica.absent]
-        for place, replica in enumerate(asked):
-            until = self.clock.monotonic() + time_share(end, self.clock, len(asked) - place - 1)
+        for index, replica in enumerate(asked):
+            until = self.clock.monotonic() + time_share(end, self.clock, len(asked) - index - 1)
             try:
                 return self._run_with_retry(replica, until, work)
             except Unreachable as unreachable:
@@ -64,7 +64,7 @@ class TokenOpener:
         Raises:
             HsmctlError: As in `look`. After Unreachable during the work, the requested change may have been made.
         """
-        error: HsmctlError = Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
+        error: HsmctlError = no_hsm_error()
         deadline = self.deadline(replicas, seconds)
         with ExitStack() as stack:
             for replica in (each for each in replicas if not each.absent):
@@ -96,14 +96,20 @@ class TokenOpener:
         except DeviceError as error:
             if error.ckr not in LOST:
                 raise
-            _log_lost_session(replica, error)
+            _logger.warning("%s lost the session (%s): opened again, once", replica.name, error.ckr)
         try:
             with self.tokens.open(replica, login, deadline) as token:
                 return work(replica, token)
         except DeviceError as error:
             if error.ckr not in LOST:
                 raise
-            raise _lost_twice_error(replica, error) from error
+            why, fix = f"it lost two sessions in a row ({error.ckr})", f"hsmctl token list; hsmctl explain {error.ckr}"
+            raise Unreachable(f"no answer from {replica.name}", why, fix) from error
+
+
+def no_hsm_error() -> Conflict:
+    """The error for a cluster without a replica to ask."""
+    return Conflict("no HSM available", "the cluster has no ACTIVE HSM", "hsmctl hsm list")
 
 
 def time_share(deadline: float, clock: Clock, others: int) -> float:
@@ -114,17 +120,6 @@ def time_share(deadline: float, clock: Clock, others: int) -> float:
     """
     left = max(0.0, deadline - clock.monotonic())
     return left / 2 if others else left
-
-
-def _log_lost_session(replica: Replica, error: DeviceError) -> None:
-    """Log that a session was lost and is opened again."""
-    _logger.warning("%s lost the session (%s): opened again, once", replica.name, error.ckr)
-
-
-def _lost_twice_error(replica: Replica, error: DeviceError) -> Unreachable:
-    """The error for a token that lost two sessions in a row."""
-    why = f"it lost two sessions in a row ({error.ckr})"
-    return Unreachable(f"no answer from {replica.name}", why, "hsmctl token list; hsmctl explain " + error.ckr)
 
 
 @contextmanager

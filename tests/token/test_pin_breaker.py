@@ -128,7 +128,7 @@ def test_a_reset_unblocks_only_the_given_logins(tmp_path: Path) -> None:
     first, second = breaker(tmp_path).refused()
     breaker(tmp_path).reset([first])
 
-    assert (first.user, first.realm, first.replica, second.user) == ("ops_cu", CLUSTER, "hsm-1", "app_cu")
+    assert (first.user, first.cluster_or_token, first.replica, second.user) == ("ops_cu", CLUSTER, "hsm-1", "app_cu")
     assert breaker(tmp_path).refused() == (second,)
     assert may_try(breaker(tmp_path))
     assert not may_try(breaker(tmp_path), login=other)

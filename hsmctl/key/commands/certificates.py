@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -28,14 +27,14 @@ from hsmctl.key.commands.import_export import (
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.import_export import KeyMove
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_data import Subject
 from hsmctl.token.rules.key_name import KeyName
-
-if TYPE_CHECKING:
-    from hsmctl.token.io.agent_tokens import Token
-    from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -158,8 +157,6 @@ def import_certificate(
 
     Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
     """
-    from hsmctl.key.io.key_files import KeyFormats
-
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
     found = KeyFormats().certificates(
@@ -187,9 +184,6 @@ def import_certificate(
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a certificate from the token."""
-    from hsmctl.key.io.key_files import KeyFormats
-    from hsmctl.token.token_opener import find_one
-
     name, connection = KeyName.parse(key), session.connection
     classes = (ObjectClass.CERTIFICATE,)
 

@@ -3,30 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.base.settings import ContextKind
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
-from hsmctl.key.change import KeyChange
+from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_table import COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.rotation import KeyRotate
+from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_purpose import parse_attributes
-
-if TYPE_CHECKING:
-    from hsmctl.change.rules.plan import Plan
-    from hsmctl.key.change import ChangeScope, ChooseKeys
-    from hsmctl.key.rules.copy_rules import CopyEnd
 
 _FILTER = "All keys that match these terms; they are shown first."
 
@@ -235,8 +231,6 @@ def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
 
 def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
     """The replicas to change, with the available backups."""
-    from hsmctl.key.change import ChangeScope
-
     connection = choice.session.connection
     replicas = _token_of_all(choice, names).whole_cluster()
     cluster_id = replicas[0].cluster_id or None
@@ -260,8 +254,6 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
 
 def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
     """One end of a copy: a token of the context, or an HSM of the cluster."""
-    from hsmctl.key.rules.copy_rules import CopyEnd
-
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)

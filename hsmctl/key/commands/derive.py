@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -23,17 +22,15 @@ from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.derive import KeyDerive
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.algorithms import HASHES
-from hsmctl.token.rules.key import KeyKind
+from hsmctl.token.rules.key import Key, KeyKind
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose
 from hsmctl.token.rules.mechanism import Mechanism
-
-if TYPE_CHECKING:
-    from hsmctl.token.rules.key import Key
 
 _BITS = 256
 _MOST_BITS = 8 * 255 * 20
@@ -128,12 +125,10 @@ def derive_secret(
 
     The ECDH secret is the raw result: apply a key derivation function before you use it as a key.
     """
-    from hsmctl.key.io.key_files import KeyFormats
-
     if bool(peer) == bool(hkdf):
         raise UsageError("which method?", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
     only_for(("HKDF",), "HKDF" if hkdf else "ECDH", {"--salt": salt, "--info": info, "--bits": bits != _BITS})
-    how = Mechanism(name="HKDF_DERIVE", hash=hkdf or "", seasoning=parse_hex("--salt", salt), info=os.fsencode(info))
+    how = Mechanism(name="HKDF_DERIVE", hash=hkdf or "", hkdf_salt=parse_hex("--salt", salt), info=os.fsencode(info))
     if label and hkdf and not out:
         new = _New(label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass)
         return _derive_key(session, choice, key, how, bits, new)

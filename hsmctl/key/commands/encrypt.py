@@ -15,6 +15,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.key.commands.file_input import read_parts, time_for
 from hsmctl.key.commands.file_output import NEW_PATH, data_view, parse_hex, write_pieces
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.encryption import KeyEncryption
 from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
 from hsmctl.token.rules.algorithms import ENCRYPTION, GCM_IV_BYTES, HASHES
 from hsmctl.token.rules.key_name import KeyName
@@ -104,8 +105,6 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     AES-CBC and AES-CTR take files of any size but do not detect changes. AES-GCM takes about 16 KB at most.
     The default time limit grows by a second for each MiB.
     """
-    from hsmctl.key.encryption import KeyEncryption
-
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     made = session.connection.use(KeyEncryption).encrypt(
@@ -124,8 +123,6 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
-    from hsmctl.key.encryption import KeyEncryption
-
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     made = session.connection.use(KeyEncryption).decrypt(

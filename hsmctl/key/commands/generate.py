@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import click
 
@@ -18,7 +17,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
-from hsmctl.key.keys import Keys
+from hsmctl.key.keys import CreatedKeys, Keys
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
 from hsmctl.token.rules.key_purpose import (
     Purpose,
@@ -28,9 +27,6 @@ from hsmctl.token.rules.key_purpose import (
     parse_attributes,
     with_secret_defaults,
 )
-
-if TYPE_CHECKING:
-    from hsmctl.key.keys import CreatedKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -23,6 +23,7 @@ from hsmctl.key.commands.generate import parse_id
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.import_export import KeyMove
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -135,8 +136,6 @@ def import_key(
 
     The file can be PEM, DER, PKCS#8, PKCS#12, JWK, an OpenSSH key, or plain bytes, also as hex or base64.
     """
-    from hsmctl.key.io.key_files import KeyFormats
-
     imported = KeyFormats().parse(
         read_all(file, "key", choice.seconds), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
     )

@@ -10,6 +10,8 @@ from pathlib import Path
 import click
 
 from hsmctl.base.csv_text import csv_text
+from hsmctl.base.errors import UsageError
+from hsmctl.base.extras import install_command
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, output_stream
 from hsmctl.base.text_format import counted_of, user_names
@@ -21,7 +23,6 @@ from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
-from hsmctl.key.io.cyclonedx import cyclonedx_document
 from hsmctl.key.keys import Keys, Listing
 
 _CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
@@ -57,7 +58,7 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
         total=seen.total,
         keys=tuple(key_rows(sorted(seen.keys, key=lambda key: key.identity), label)),
     )
-    view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _bill(session, listing)})
+    view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
     if out is None:
         return session.show(view, found)
     with output_stream(out, NEW_FILE) as stream, session.out.diverted(stream):
@@ -108,7 +109,11 @@ def _csv(found: KeyInventory) -> str:
     return csv_text([_CSV, *rows])
 
 
-def _bill(session: Session, listing: Listing) -> str:
+def _cbom(session: Session, listing: Listing) -> str:
+    try:
+        from hsmctl.key.io.cyclonedx import cyclonedx_document
+    except ImportError as error:
+        raise UsageError("cannot write CycloneDX", f"{error.name} is not installed", install_command("cbom")) from error
     return cyclonedx_document(listing.replica.name, listing.inventory.keys, session.connection.clock.now()).decode()
 
 

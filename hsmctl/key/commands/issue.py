@@ -14,6 +14,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.certificates import CertificateIssuer
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
@@ -101,8 +102,6 @@ def issue_certificate(
     Only the public key, the subject and the alternative names are taken from the request; --for decides what the
     certificate permits. It never expires after its CA, and it is recorded in the journal.
     """
-    from hsmctl.key.certificates import CertificateIssuer
-
     name, profile = KeyName.parse(key), CertificateProfile(purpose)
     order = CertificateOrder(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 import click
 
@@ -20,12 +19,11 @@ from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.key_table import COLUMNS, KeyRow, filter_cells, fingerprint, key_row, key_rows, key_table
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.keys import Keys
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName
-
-if TYPE_CHECKING:
-    from hsmctl.token.io.agent_tokens import Token
-    from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
 
 _SORTS: Mapping[str, Callable[[Key], tuple[object, ...]]] = {
     "label": lambda key: (key.identity.label, key.identity),
@@ -103,8 +101,6 @@ def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> 
 @with_token_options
 def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     """Show one key with its attributes and public values."""
-    from hsmctl.token.token_opener import find_one
-
     name = KeyName.parse(key)
 
     def look(replica: Replica, token: Token) -> KeyShown:

@@ -11,9 +11,9 @@ import click
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
+from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import Page, View, list_view
 from hsmctl.key.refused_logins import RefusedLogins
 from hsmctl.token.login import RefusedLogin
 
@@ -49,42 +49,28 @@ noun = Noun("login", "Show and reset refused PINs.", status, reset)
 def _rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:
     """The refused logins, without anything derived from a PIN."""
     return tuple(
-        LoginRow(user=each.user, realm=each.realm, refused_by=each.replica, refused_at=each.at) for each in logins
+        LoginRow(user=each.user, realm=each.cluster_or_token, refused_by=each.replica, refused_at=each.at)
+        for each in logins
     )
-
-
-def _status_lines(logins: tuple[LoginRow, ...], page: Page) -> list[str]:
-    columns: tuple[Column[LoginRow], ...] = (
-        Column(title="", cell=lambda _: Mark.BAD.glyph),
-        Column(title="USER", cell=lambda row: row.user),
-        Column(title="REALM", cell=lambda row: row.realm, shrinks=True),
-        Column(title="REFUSED BY", cell=lambda row: row.refused_by, shrinks=True),
-        Column(title="AT", cell=lambda row: instant(row.refused_at)),
-    )
-    return table(columns, logins, wide=page.wide, width=page.width)
 
 
 def _reset_lines(logins: tuple[LoginRow, ...], _: Page) -> list[str]:
     return [f"the PIN of {row.user} on {row.realm}, refused by {row.refused_by}, can be tried again" for row in logins]
 
 
-def _users(logins: tuple[LoginRow, ...]) -> list[str]:
-    return [row.user for row in logins]
-
-
-STATUS: View[tuple[LoginRow, ...]] = View(
-    schema="login.status@1",
-    document=tuple[LoginRow, ...],
-    lines=_status_lines,
-    names=_users,
-    items=lambda logins: logins,
-    nothing="no PIN was refused",
+_COLUMNS: tuple[Column[LoginRow], ...] = (
+    Column(title="", cell=lambda _: Mark.BAD.glyph),
+    Column(title="USER", cell=lambda row: row.user),
+    Column(title="REALM", cell=lambda row: row.realm, shrinks=True),
+    Column(title="REFUSED BY", cell=lambda row: row.refused_by, shrinks=True),
+    Column(title="AT", cell=lambda row: instant(row.refused_at)),
 )
+STATUS = list_view("login.status@1", LoginRow, _COLUMNS, lambda row: row.user, nothing="no PIN was refused")
 RESET: View[tuple[LoginRow, ...]] = View(
     schema="login.reset@1",
     document=tuple[LoginRow, ...],
     lines=_reset_lines,
-    names=_users,
+    names=lambda logins: [row.user for row in logins],
     items=lambda logins: logins,
     nothing="no PIN was refused: there is nothing to reset",
 )

@@ -24,6 +24,7 @@ from hsmctl.key.commands.file_input import read_all, read_parts, time_for
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.algorithm_options import SignatureOptions
+from hsmctl.key.signatures import KeyUse
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import KeyName
@@ -145,8 +146,6 @@ def verify_file(
     session: Session, choice: TokenChoice, key: str, file: str, signature: str, options: SignatureOptions
 ) -> int:
     """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
-    from hsmctl.key.signatures import KeyUse
-
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     raw = read_all(signature, "signature", choice.seconds)
@@ -160,7 +159,6 @@ def verify_file(
 def _sign(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
-    from hsmctl.key.signatures import KeyUse
 
     name = KeyName.parse(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)

@@ -5,23 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import Page, View, list_view
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.mechanism import MechanismInfo, TokenFacts, Tried
 from hsmctl.token.rules.pkcs11_uri import Uri
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import explain
 from hsmctl.token.token_opener import time_share
-
-if TYPE_CHECKING:
-    from hsmctl.token.io.agent_tokens import Token
-    from hsmctl.token.rules.replica import Replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +79,7 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
         with suppress(UsageError, Conflict, Unreachable):  # the token's row names the cause
             session.connection.login(replica)
     end, last = clock.monotonic() + choice.seconds, len(replicas) - 1
-    rows = tuple(_row(session, each, time_share(end, clock, last - place)) for place, each in enumerate(replicas))
+    rows = tuple(_row(session, each, time_share(end, clock, last - index)) for index, each in enumerate(replicas))
     failed = any(shown.error for shown in rows)
     return session.show(TOKENS, rows, code=ExitCode.PARTIAL if failed else ExitCode.OK)
 
@@ -159,19 +156,6 @@ def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
     )
 
 
-def _list_lines(rows: tuple[TokenRow, ...], page: Page) -> Iterator[str]:
-    columns: tuple[Column[TokenRow], ...] = (
-        Column(title="", cell=lambda shown: (Mark.UNREADABLE if shown.error else Mark.REPORTED).glyph),
-        Column(title="NAME", cell=lambda shown: shown.name),
-        Column(title="LABEL", cell=lambda shown: shown.label or "–"),
-        Column(title="SERIAL", cell=lambda shown: shown.serial or "–"),
-        Column(title="MODEL", cell=lambda shown: shown.model or shown.error or "–"),
-        Column(title="MECHANISMS", cell=lambda shown: str(shown.mechanisms or ""), right=True),
-        Column(title="URI", cell=lambda shown: shown.uri or "–", wide=True),
-    )
-    yield from table(columns, rows, wide=page.wide, width=page.width)
-
-
 def _shown_lines(shown: TokenShown, page: Page) -> Iterator[str]:
     facts = shown.facts
     yield from details(
@@ -215,14 +199,16 @@ def _mark(shown: TriedRow) -> Mark:
     return Mark.BAD if shown.named else Mark.UNPROVEN
 
 
-TOKENS: View[tuple[TokenRow, ...]] = View(
-    schema="token.list@1",
-    document=tuple[TokenRow, ...],
-    lines=_list_lines,
-    names=lambda rows: [shown.name for shown in rows],
-    items=lambda rows: rows,
-    nothing="the context has no tokens",
+_COLUMNS: tuple[Column[TokenRow], ...] = (
+    Column(title="", cell=lambda shown: (Mark.UNREADABLE if shown.error else Mark.REPORTED).glyph),
+    Column(title="NAME", cell=lambda shown: shown.name),
+    Column(title="LABEL", cell=lambda shown: shown.label or "–"),
+    Column(title="SERIAL", cell=lambda shown: shown.serial or "–"),
+    Column(title="MODEL", cell=lambda shown: shown.model or shown.error or "–"),
+    Column(title="MECHANISMS", cell=lambda shown: str(shown.mechanisms or ""), right=True),
+    Column(title="URI", cell=lambda shown: shown.uri or "–", wide=True),
 )
+TOKENS = list_view("token.list@1", TokenRow, _COLUMNS, lambda shown: shown.name, nothing="the context has no tokens")
 SHOWN: View[TokenShown] = View(
     schema="token.show@1",
     document=TokenShown,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 import click
 
@@ -15,9 +14,7 @@ from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session, named
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
-
-if TYPE_CHECKING:
-    from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.replica import Replica
 
 break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import Self, TypeVar
+from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -15,10 +15,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import NameOID
 
-from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.connection import Connection
-from hsmctl.key.io.public_keys import signed_by
+from hsmctl.cluster.io.ca_signing import issued, requested
+from hsmctl.cluster.io.certificate_rules import check_anchor
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.token.rules.key_data import CertificateFacts, Sign, Subject
 
@@ -148,59 +147,42 @@ def certificate_facts(der: bytes) -> CertificateFacts:
     )
 
 
-class CertificateMaker:
-    """Makes certificate requests and certificates for a token's keys."""
+def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str) -> bytes:
+    """A certificate signing request, PEM; `public` is DER."""
+    key = key_on_token(public, sign)
+    builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
+    if subject.hosts:
+        builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
+    request = builder.sign(key, signature_hash(key, hash_name))
+    return request.public_bytes(serialization.Encoding.PEM)
 
-    public_key = staticmethod(certified_key)
-    facts = staticmethod(certificate_facts)
 
-    @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(connection.clock)
+def self_signed_certificate(
+    public: bytes, subject: Subject, sign: Sign, hash_name: str, now: datetime, days: int, *, ca: bool
+) -> bytes:
+    """A self-signed certificate, PEM."""
+    key, name = key_on_token(public, sign), parse_subject(subject.name)
+    builder = (
+        new_certificate(name, key.public_key(), now, now + timedelta(days=days))
+        .issuer_name(name)
+        .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
+        .add_extension(key_usage(ca=ca), critical=True)
+    )
+    if subject.hosts:
+        builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
+    return builder.sign(key, signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
 
-    def request(self, public: bytes, subject: Subject, sign: Sign, hash_name: str) -> bytes:
-        """A certificate signing request, PEM; `public` is DER."""
-        key = key_on_token(public, sign)
-        builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
-        if subject.hosts:
-            builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
-        request = builder.sign(key, signature_hash(key, hash_name))
-        return request.public_bytes(serialization.Encoding.PEM)
+def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: datetime) -> str:
+    """The certificate for a CSR, PEM, under CloudHSM's rules for the CA of a cluster.
 
-    def self_signed(self, public: bytes, subject: Subject, sign: Sign, hash_name: str, days: int, *, ca: bool) -> bytes:
-        """A self-signed certificate, PEM."""
-        key, name, now = key_on_token(public, sign), parse_subject(subject.name), self._clock.now()
-        builder = (
-            new_certificate(name, key.public_key(), now, now + timedelta(days=days))
-            .issuer_name(name)
-            .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
-            .add_extension(key_usage(ca=ca), critical=True)
-        )
-        if subject.hosts:
-            builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
-        return builder.sign(key, signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
-
-    def issued(self, public: bytes, csr: str, anchor: str, sign: Sign) -> str:
-        """The certificate for a CSR, PEM, under CloudHSM's rules for the CA of a cluster.
-
-        Raises:
-            Conflict: The CA certificate breaks a rule or belongs to another key, or the CSR's signature is invalid;
-                the key was not used.
-        """
-        from hsmctl.cluster.io.ca_signing import issued, requested
-        from hsmctl.cluster.io.certificate_rules import check_anchor
-
-        now, key = self._clock.now(), key_on_token(public, sign)
-        issuer, request = check_anchor(anchor, now), requested(csr)
-        if key.public_key() != issuer.public_key():
-            what = f"the CA certificate {issuer.subject.rfc4514_string()}"
-            raise Conflict(what, "it is not the certificate of the token's key", "give the certificate of this key")
-        return issued(request, issuer, key, signature_hash(key), now)
-
-    def signed_by(self, public: bytes, data: bytes, signature: bytes) -> bool:
-        """Whether a signature with SHA-256, as `Sign` makes it, is valid for a public key, DER."""
-        return signed_by(serialization.load_der_public_key(public), data, signature, "sha256")
+    Raises:
+        Conflict: The CA certificate breaks a rule or belongs to another key, or the CSR's signature is invalid;
+            the key was not used.
+    """
+    key = key_on_token(public, sign)
+    issuer, request = check_anchor(anchor, now), requested(csr)
+    if key.public_key() != issuer.public_key():
+        what = f"the CA certificate {issuer.subject.rfc4514_string()}"
+        raise Conflict(what, "it is not the certificate of the token's key", "give the certificate of this key")
+    return issued(request, issuer, key, signature_hash(key), now)

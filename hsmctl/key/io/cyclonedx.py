@@ -7,16 +7,27 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING
+
+from cyclonedx.model import Property
+from cyclonedx.model.bom import Bom
+from cyclonedx.model.component import Component, ComponentType
+from cyclonedx.model.crypto import (
+    AlgorithmProperties,
+    CertificateProperties,
+    CryptoAssetType,
+    CryptoFunction,
+    CryptoPrimitive,
+    CryptoProperties,
+    RelatedCryptoMaterialProperties,
+    RelatedCryptoMaterialState,
+    RelatedCryptoMaterialType,
+)
+from cyclonedx.output import make_outputter
+from cyclonedx.schema import OutputFormat, SchemaVersion
 
 from hsmctl import __version__
-from hsmctl.base.errors import UsageError
-from hsmctl.base.extras import install_command
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris
-
-if TYPE_CHECKING:
-    from cyclonedx.model.component import Component
 
 _MATERIALS = {
     ObjectClass.PRIVATE: "private-key",
@@ -43,46 +54,25 @@ _FUNCTIONS = {
 
 
 def cyclonedx_document(token: str, keys: Sequence[Key], moment: datetime) -> bytes:
-    """The bill as JSON.
-
-    Raises:
-        UsageError: The library is not installed.
-    """
-    try:
-        from cyclonedx.model.bom import Bom
-        from cyclonedx.model.component import Component, ComponentType
-        from cyclonedx.output import make_outputter
-        from cyclonedx.schema import OutputFormat, SchemaVersion
-    except ImportError as error:
-        raise UsageError("cannot write CycloneDX", f"{error.name} is not installed", install_command("cbom")) from error
+    """The CBOM as JSON."""
     bom = Bom()
     bom.metadata.timestamp = moment
     bom.metadata.component = Component(type=ComponentType.DEVICE, name=token, bom_ref=f"token:{token}")
     bom.metadata.tools.components.add(Component(type=ComponentType.APPLICATION, name="hsmctl", version=__version__))
     algorithms: dict[str, Component] = {}
     uri = exact_uris(keys)
-    for place, key in enumerate(keys):
+    for index, key in enumerate(keys):
         if key.identity.object_class in _MATERIALS:
-            bom.components.add(_material(key, uri(key), place, _algorithm(key, algorithms)))
+            bom.components.add(_material(key, uri(key), index, _algorithm(key, algorithms)))
         elif key.identity.object_class is ObjectClass.CERTIFICATE:
-            bom.components.add(_certificate(key, uri(key), place))
+            bom.components.add(_certificate(key, uri(key), index))
     bom.components.update(algorithms.values())
     bom.register_dependency(bom.metadata.component, bom.components)
     return make_outputter(bom, OutputFormat.JSON, SchemaVersion.V1_6).output_as_string(indent=2).encode()
 
 
-def _material(key: Key, uri: str, place: int, algorithm: Component) -> Component:
+def _material(key: Key, uri: str, index: int, algorithm: Component) -> Component:
     """A key as a component. Its reference is its position, because two keys may share all their names."""
-    from cyclonedx.model import Property
-    from cyclonedx.model.component import Component, ComponentType
-    from cyclonedx.model.crypto import (
-        CryptoAssetType,
-        CryptoProperties,
-        RelatedCryptoMaterialProperties,
-        RelatedCryptoMaterialState,
-        RelatedCryptoMaterialType,
-    )
-
     related = RelatedCryptoMaterialProperties(
         type=RelatedCryptoMaterialType(_MATERIALS[key.identity.object_class]),
         id=key.identity.key_id.hex() or None,
@@ -94,7 +84,7 @@ def _material(key: Key, uri: str, place: int, algorithm: Component) -> Component
     return Component(
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",
-        bom_ref=f"key:{place}",
+        bom_ref=f"key:{index}",
         description=uri,
         properties=attributes,
         crypto_properties=CryptoProperties(
@@ -110,15 +100,6 @@ def _primitive(key: Key) -> str:
 
 def _algorithm(key: Key, known: dict[str, Component]) -> Component:
     """The algorithm component, shared by all keys with the same type, size and uses."""
-    from cyclonedx.model.component import Component, ComponentType
-    from cyclonedx.model.crypto import (
-        AlgorithmProperties,
-        CryptoAssetType,
-        CryptoFunction,
-        CryptoPrimitive,
-        CryptoProperties,
-    )
-
     functions = sorted({_FUNCTIONS[use] for use in key.attributes if use in _FUNCTIONS})
     name = key.algorithm or "unknown"
     reference = f"algorithm:{name}:{'+'.join(functions)}"
@@ -139,14 +120,12 @@ def _algorithm(key: Key, known: dict[str, Component]) -> Component:
     return known[reference]
 
 
-def _certificate(key: Key, uri: str, place: int) -> Component:
-    from cyclonedx.model.component import Component, ComponentType
-    from cyclonedx.model.crypto import CertificateProperties, CryptoAssetType, CryptoProperties
+def _certificate(key: Key, uri: str, index: int) -> Component:
 
     return Component(
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",
-        bom_ref=f"certificate:{place}",
+        bom_ref=f"certificate:{index}",
         description=uri,
         crypto_properties=CryptoProperties(
             asset_type=CryptoAssetType.CERTIFICATE,

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
-from typing import Any
+from typing import Any, Self
 
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_purpose import USES
@@ -31,7 +32,6 @@ class KeyAction(StrEnum):
 
 QUARANTINE = timedelta(days=7)
 """How long a key must be disabled before it is deleted; after a week, remaining users should have noticed."""
-_UNWRAPS = frozenset({"unwrap"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +41,65 @@ class Disabled:
     at: datetime
     uses: tuple[str, ...]
     """The uses it had before."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangedToken:
+    """The token whose keys are changed."""
+
+    name: str
+    """Its name in the context."""
+    identity: str
+    """Its permanent identity (`Replica.lasting`)."""
+    inputs: Mapping[str, str]
+    """What a step needs to find it again (`PlannedTokens.inputs`)."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class TokenInputs(Inputs):
+    """One token of a step. `end` is the input with its name (`on`, `from` or `to`), and begins the others' names."""
+
+    name: str
+    cluster: str | None = None
+    token: str | None = None
+    """Its exact identity; plans of earlier versions lack it, and the user."""
+    user: str | None = None
+
+    def stored_as(self, end: str) -> dict[str, str]:
+        """The inputs of a step."""
+        return {end if name == "name" else f"{end}_{name}": value for name, value in self.stored().items()}
+
+    @classmethod
+    def at(cls, stored: Mapping[str, str], end: str = "on") -> Self:
+        """The token at one end of a step."""
+        names = {end: "name", f"{end}_cluster": "cluster", f"{end}_token": "token", f"{end}_user": "user"}
+        return cls.of({field: stored[name] for name, field in names.items() if name in stored})
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChangeInputs(Inputs):
+    """The inputs of a change of attributes, beside its key, its token and the new values."""
+
+    place: str | None = None
+    """The token's permanent identity; plans of earlier versions lack it."""
+    why: str = ""
+    """`disable`, `enable` or empty."""
+    uses: tuple[str, ...] = ()
+    """The key's uses before the change."""
+    reference: str | None = None
+    """The key reference, if cloudhsm-cli makes the change."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _NewKeyInputs(Inputs):
+    """A `KeySpec` as text: label and id in hex, the attributes in JSON."""
+
+    kind: KeyKind
+    size: str
+    label: str
+    id: str
+    extractable: str
+    attributes: str
 
 
 def key_inputs(key: Key) -> dict[str, str]:
@@ -68,22 +127,10 @@ def delete_step(key: Key, at: ChangedToken, uri: str) -> Step:
     return Step(action=KeyAction.DELETE_KEY, says=says, effect=Effect.DESTROY, inputs={**key_inputs(key), **at.inputs})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChangedToken:
-    """The token whose keys are changed."""
-
-    name: str
-    """Its name in the context."""
-    place: str
-    """Its permanent identity (`Replica.lasting`)."""
-    inputs: Mapping[str, str]
-    """What a step needs to find it again (`PlannedTokens.inputs`)."""
-
-
 def change_step(key: Key, at: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
     """A step that changes an object's attributes; `why` is `disable`, `enable` or empty."""
-    uses = " ".join(sorted(key.attributes & {*USES}))
-    inputs = {**key_inputs(key), **at.inputs, "place": at.place, "why": why, "uses": uses}
+    change = ChangeInputs(place=at.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
+    inputs = {**key_inputs(key), **at.inputs, **change.stored()}
     told = {f"set:{name}": value.hex() if isinstance(value, bytes) else str(value) for name, value in wanted.items()}
     return Step(action=KeyAction.CHANGE_KEY, says=says, inputs={**inputs, **told})
 
@@ -111,14 +158,14 @@ def rename_record(key: Key, wanted: Mapping[str, object]) -> dict[str, str]:
     return {**key_inputs(key), **{f"to_{name}": value for name, value in key_inputs(after).items()}}
 
 
-def disabled_record(records: Iterable[Mapping[str, Any]], key: Key, place: str) -> Disabled | None:
+def disabled_record(records: Iterable[Mapping[str, Any]], key: Key, token: str) -> Disabled | None:
     """When the key was disabled on this token and the uses it had, or None; renames are followed.
 
     The oldest records have no token; they apply to every token.
     """
     known: dict[tuple[Any, ...], Disabled] = {}
     names = key_inputs(key)
-    for record in (each for each in records if each.get("place", place) == place):
+    for record in (each for each in records if each.get("place", token) == token):
         called = tuple(record.get(name) for name in names)
         if record.get("kind") == "key-disabled":
             at, uses = datetime.fromisoformat(str(record["at"])), tuple(str(record["uses"]).split())
@@ -136,34 +183,35 @@ def disabled_record(records: Iterable[Mapping[str, Any]], key: Key, place: str) 
 
 def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
     """Whether this is the only key that can unwrap; without it, everything that it wrapped is lost."""
-    able = [each for each in keys if _UNWRAPS & each.attributes]
+    able = [each for each in keys if "unwrap" in each.attributes]
     return key in able and len(able) == 1
 
 
 def create_step(spec: KeySpec, old: Key, token: Mapping[str, str]) -> Step:
     """A step that creates the replacement of a key; `token` are the inputs that identify its token."""
-    says = f"create {old.algorithm} {text(spec.label)} on {token['on']}, with the uses of {uri_of(old.identity)}"
-    inputs = {
-        "kind": spec.kind.value,
-        "size": spec.size,
-        "label": spec.label.hex(),
-        "id": spec.key_id.hex(),
-        "extractable": str(spec.extractable),
-        "attributes": json.dumps(spec.attributes),
-        **token,
-    }
-    return Step(action=KeyAction.MAKE_KEY, says=says, inputs=inputs)
+    on = TokenInputs.at(token).name
+    says = f"create {old.algorithm} {text(spec.label)} on {on}, with the uses of {uri_of(old.identity)}"
+    new = _NewKeyInputs(
+        kind=spec.kind,
+        size=spec.size,
+        label=spec.label.hex(),
+        id=spec.key_id.hex(),
+        extractable=str(spec.extractable),
+        attributes=json.dumps(spec.attributes),
+    )
+    return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**new.stored(), **token})
 
 
 def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
     """The key specification in a step's inputs."""
+    new = _NewKeyInputs.of(inputs)
     return KeySpec(
-        kind=KeyKind(inputs["kind"]),
-        size=inputs["size"],
-        label=bytes.fromhex(inputs["label"]),
-        key_id=bytes.fromhex(inputs["id"]),
-        extractable=inputs["extractable"] == "True",
-        attributes=json.loads(inputs["attributes"]),
+        kind=new.kind,
+        size=new.size,
+        label=bytes.fromhex(new.label),
+        key_id=bytes.fromhex(new.id),
+        extractable=new.extractable == "True",
+        attributes=json.loads(new.attributes),
     )
 
 

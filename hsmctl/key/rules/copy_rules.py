@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.key.rules.change_steps import KeyAction, key_inputs
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass, Proof, ProofKind
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
@@ -20,6 +20,8 @@ from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
+_ANEW = "create a new key on the target: hsmctl key generate"
+_BY_HAND = "hsmctl key wrap --by KEY, with a key that an admin has marked as trusted"
 SECRET = (ObjectClass.PRIVATE, ObjectClass.SECRET)
 """Classes with a secret value."""
 
@@ -46,9 +48,9 @@ class TokenContent:
 
 def copy_step(key: Key, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
     """A step that copies one object; `tokens` are the inputs that identify both ends."""
-    way = {"from": source.replica.name, "from_cluster": source.cluster_id or ""}
-    way |= {"to": target.replica.name, "to_cluster": target.cluster_id or ""}
-    says = f"copy {key.identity.object_class} {uri_of(key.identity)} from {way['from']} to {way['to']}"
+    here, there = (TokenInputs(name=end.replica.name, cluster=end.cluster_id or "") for end in (source, target))
+    way = here.stored_as("from") | there.stored_as("to")
+    says = f"copy {key.identity.object_class} {uri_of(key.identity)} from {here.name} to {there.name}"
     secret = key.identity.object_class in SECRET
     # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
@@ -61,26 +63,9 @@ def with_serials(step: Step, plan: Plan) -> Step:
     serials = {
         f"{end}_token": serial
         for end, serial in zip(("from", "to"), shown if len(shown) == 2 else (), strict=False)
-        if serial.strip("0 ") and not step.inputs[f"{end}_cluster"]
+        if serial.strip("0 ") and not TokenInputs.at(step.inputs, end).cluster
     }
     return replace(step, inputs={**serials, **step.inputs})
-
-
-def arrival_step(keys: Sequence[Key], target: CopyEnd) -> tuple[Step, ...]:
-    """A step that checks that every HSM lists the copied keys; none if the target is not a cluster."""
-    if target.cluster_id is None:
-        return ()
-    names = (key.identity for key in keys)
-    told = " ".join(f"{each.object_class.value}:{each.key_id.hex()}:{each.label.hex()}" for each in names)
-    inputs = {"keys": told, "to": target.replica.name, "to_cluster": target.cluster_id}
-    says = f"check that every HSM of {target.cluster_id} lists {'the key' if len(keys) == 1 else 'the keys'}"
-    return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs),)
-
-
-def identities_of_inputs(inputs: Mapping[str, str]) -> tuple[Identity, ...]:
-    """The keys in an arrival step's inputs."""
-    told = (each.split(":") for each in inputs["keys"].split())
-    return tuple(Identity(ObjectClass(kind), bytes.fromhex(own), bytes.fromhex(label)) for kind, own, label in told)
 
 
 def check_direction(
@@ -145,10 +130,6 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
             why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
             found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, fix=_BY_HAND))
     return tuple(found)
-
-
-_ANEW = "create a new key on the target: hsmctl key generate"
-_BY_HAND = "hsmctl key wrap --by KEY, with a key that an admin has marked as trusted"
 
 
 def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:

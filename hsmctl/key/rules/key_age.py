@@ -71,26 +71,26 @@ def parse_periods(words: Iterable[str]) -> tuple[Period, ...]:
 
 
 def journal_origins(
-    records: Iterable[Mapping[str, Any]], cluster_id: str, places: Sequence[str]
+    records: Iterable[Mapping[str, Any]], cluster_id: str, replica_names: Sequence[str]
 ) -> dict[Identity, KeyOrigin]:
     """Creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
     known: dict[Identity, KeyOrigin] = {}
     begun: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
         kind, label = record.get("kind"), record.get("label")
-        if kind == "key-generate" and _is_here(record, cluster_id, places):
+        if kind == "key-generate" and _is_here(record, cluster_id, replica_names):
             spec = record["spec"]
             begun[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
         elif kind == "key-generated" and label in begun:
             identity, at = begun.pop(label)
             known.setdefault(identity, KeyOrigin(at=at, made=True, source=f"hsmctl made it on {at:%Y-%m-%d}"))
-        elif kind == "key-import" and record.get("on") in places:
+        elif kind == "key-import" and record.get("on") in replica_names:
             at = datetime.fromisoformat(str(record["at"]))
             known.setdefault(
                 _identity(record),
                 KeyOrigin(at=at, made=False, imported=True, source=f"hsmctl imported it on {at:%Y-%m-%d}"),
             )
-        elif kind == "key-deleted" and record.get("on") in places:
+        elif kind == "key-deleted" and record.get("on") in replica_names:
             known.pop(_identity(record), None)
         elif kind == "key-renamed" and _identity(record) in known:
             after = {name: record.get(f"to_{name}") for name in ("class", "id", "label")}
@@ -125,11 +125,11 @@ def age_check(known: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[
     return RuleCheck(classes=SECRET_CLASSES, see=see)
 
 
-def _is_here(record: Mapping[str, Any], cluster_id: str, places: Sequence[str]) -> bool:
+def _is_here(record: Mapping[str, Any], cluster_id: str, replica_names: Sequence[str]) -> bool:
     """Whether the key was created on this cluster or token. The cluster's id decides, because HSMs are replaced."""
     if cluster_id and record.get("cluster_id"):
         return bool(record["cluster_id"] == cluster_id)
-    return record.get("on") in places
+    return record.get("on") in replica_names
 
 
 def _created_identity(spec: Mapping[str, Any]) -> Identity:

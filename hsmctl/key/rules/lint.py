@@ -152,7 +152,7 @@ def _violations(keys: Sequence[Key], seen: Sequence[_Seen]) -> tuple[Violation, 
         for rule, key, each in broken
         if (rule.rule_id, _private(key)) not in told
     )
-    order = {severity: place for place, severity in enumerate(Severity)}
+    order = {severity: index for index, severity in enumerate(Severity)}
     return tuple(sorted(found, key=lambda each: (order[each.rule.severity], each.rule.rule_id, each.key.identity)))
 
 

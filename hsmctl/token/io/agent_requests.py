@@ -188,7 +188,7 @@ def _mechanism(mechanism: Mechanism) -> dict[str, object]:
         "tag_bits": mechanism.tag_bits,
         "public": mechanism.public.hex(),
         "aes_bits": mechanism.aes_bits,
-        "seasoning": mechanism.seasoning.hex(),
+        "seasoning": mechanism.hkdf_salt.hex(),  # a running lab of an earlier version knows it by this name
         "info": mechanism.info.hex(),
     }
 

@@ -11,7 +11,7 @@ import json
 import os
 import secrets
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
@@ -45,14 +45,14 @@ KEY_BYTES = 32
 class _Attempt:
     """The login that a refusal is stored for."""
 
-    realm: str
+    cluster_or_token: str
     user: str
     fingerprint: str
 
     @property
     def lock(self) -> str:
         """The lock file for this user's logins, independent of the PIN."""
-        return f"login-{sha256(f'{self.realm}/{self.user}'.encode()).hexdigest()[:16]}.lock"
+        return f"login-{sha256(f'{self.cluster_or_token}/{self.user}'.encode()).hexdigest()[:16]}.lock"
 
 
 class FileBreaker:
@@ -73,8 +73,8 @@ class FileBreaker:
             Denied: This PIN was refused before.
             Unreachable: Other logins of the user took until the deadline.
         """
-        realm = replica.cluster_id or replica.name
-        attempt = _Attempt(realm, login.user, login.password.fingerprint(self._key))
+        cluster_or_token = replica.cluster_id or replica.name
+        attempt = _Attempt(cluster_or_token, login.user, login.password.fingerprint(self._key))
         with self._user_lock(attempt, deadline):
             self._check(attempt)
             try:
@@ -123,7 +123,7 @@ class FileBreaker:
     def _check(self, attempt: _Attempt) -> None:
         """Raise Denied if this PIN was refused before."""
         for known in self.refused():
-            if _Attempt(known.realm, known.user, known.fingerprint) == attempt:
+            if _Attempt(known.cluster_or_token, known.user, known.fingerprint) == attempt:
                 raise Denied(
                     f"user {known.user}",
                     f"this PIN was refused at {instant(known.at)} by {known.replica}, so it is not tried again",
@@ -133,7 +133,7 @@ class FileBreaker:
     def _store_refusal(self, attempt: _Attempt, replica: Replica) -> None:
         """Store a refusal; on a full disk in the name of an empty file, which needs no space."""
         now = RefusedLogin(
-            realm=attempt.realm,
+            cluster_or_token=attempt.cluster_or_token,
             user=attempt.user,
             fingerprint=attempt.fingerprint,
             replica=replica.name,
@@ -143,7 +143,9 @@ class FileBreaker:
             try:
                 self._write((*self.refused(), now))
             except OSError:
-                parts = (quote(part, safe="") for part in (now.realm, now.user, now.fingerprint, now.replica))
+                parts = (
+                    quote(part, safe="") for part in (now.cluster_or_token, now.user, now.fingerprint, now.replica)
+                )
                 (self._folder / "locks" / ",".join(("refused", *parts))).touch(0o600)
 
     def _markers(self) -> list[Path]:
@@ -151,7 +153,7 @@ class FileBreaker:
         return sorted(self._folder.glob("locks/refused,*,*,*,*"))
 
     def _write(self, logins: Sequence[RefusedLogin]) -> None:
-        rows = [{**asdict(each), "at": each.at.isoformat()} for each in logins]
+        rows = [_stored(each) for each in logins]
         write_private(self._path, json.dumps({"v": VERSION, "refused": rows}, indent=1).encode())
         for marker in self._markers():
             marker.unlink()
@@ -216,9 +218,20 @@ def _unlocking_after(seconds: float, descriptor: int) -> Iterator[None]:
 
 def _marked(marker: Path) -> RefusedLogin:
     """The refusal that an empty file stands for."""
-    _, realm, user, fingerprint, replica = map(unquote, marker.name.split(",", 4))
+    _, cluster_or_token, user, fingerprint, replica = map(unquote, marker.name.split(",", 4))
     at = datetime.fromtimestamp(marker.stat().st_mtime, UTC)
-    return RefusedLogin(realm=realm, user=user, fingerprint=fingerprint, replica=replica, at=at)
+    return RefusedLogin(cluster_or_token=cluster_or_token, user=user, fingerprint=fingerprint, replica=replica, at=at)
+
+
+def _stored(login: RefusedLogin) -> dict[str, str]:
+    """A refusal as the file has it."""
+    row = {**asdict(login), "at": login.at.isoformat()}
+    return {"realm": row.pop("cluster_or_token"), **row}
+
+
+def _restored(stored: Mapping[str, str]) -> RefusedLogin:
+    row = {**stored}
+    return RefusedLogin(cluster_or_token=row.pop("realm"), at=datetime.fromisoformat(row.pop("at")), **row)
 
 
 def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
@@ -229,7 +242,7 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
             raise Conflict(
                 str(path), f"its format is {document['v']}, this hsmctl knows up to {VERSION}", "update hsmctl"
             )
-        return tuple(RefusedLogin(**{**row, "at": datetime.fromisoformat(row["at"])}) for row in document["refused"])
+        return tuple(map(_restored, document["refused"]))
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(str(path), "it is damaged, so refused PINs are unknown", "hsmctl doctor") from error
 

@@ -70,7 +70,7 @@ def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float) -> Remote
 
 
 class RemoteChannel:
-    """The interface `transport.Channel`, over a program on a client host."""
+    """A `Channel` over a program on a client host."""
 
     def __init__(self, host: Host, process: Process, deadline: float) -> None:
         self._host = host

@@ -30,7 +30,7 @@ class Mechanism:
     """The other party's point, for ECDH."""
     aes_bits: int = 256
     """Length of the temporary AES key, for RSA-AES."""
-    seasoning: bytes = b""
+    hkdf_salt: bytes = b""
     """The salt of HKDF's extract step; empty for zeros, the default of RFC 5869."""
     info: bytes = b""
     """The context of an HKDF output (RFC 5869, 3.2)."""

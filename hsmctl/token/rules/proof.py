@@ -158,9 +158,9 @@ def _public_halves(inventories: Iterable[Inventory], certify: Certify) -> _Halve
     for inventory in inventories:
         for key in inventory.keys:
             if key.proof is not None and (point := _point(key, certify)):
-                for place in _match_keys(key.identity):
-                    halves.setdefault(place, {})[point] = None
-    return {place: tuple(points) for place, points in halves.items()}
+                for name in _match_keys(key.identity):
+                    halves.setdefault(name, {})[point] = None
+    return {name: tuple(points) for name, points in halves.items()}
 
 
 def _point(key: Key, certify: Certify) -> bytes | None:
@@ -176,7 +176,7 @@ def _point(key: Key, certify: Certify) -> bytes | None:
 def _match_keys(identity: Identity) -> list[tuple[bytes | None, bytes | None]]:
     """The keys for matching the halves of a pair, the most specific first; an empty id or label matches nothing."""
     key_id, label = identity.key_id or None, identity.label or None
-    return [place for place in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(place)]
+    return [name for name in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(name)]
 
 
 class _SignatureVerification:
@@ -217,7 +217,7 @@ class _SignatureVerification:
 
     def _candidates(self, identity: Identity) -> list[bytes]:
         """The public points that may belong to a private key, the most likely first."""
-        return list(dict.fromkeys(point for place in _match_keys(identity) for point in self._halves.get(place, ())))
+        return list(dict.fromkeys(point for name in _match_keys(identity) for point in self._halves.get(name, ())))
 
     def _proved(self, key: Key, proof: Proof, output: bytes) -> Key:
         digest = hmac.digest(self._nonce, output, "sha256")

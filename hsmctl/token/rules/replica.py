@@ -11,7 +11,7 @@ from hsmctl.token.rules.key import Key
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replica:
-    """A place that should hold the keys."""
+    """An HSM or token that should hold the keys."""
 
     name: str
     """The HSM's id or the token's name."""

@@ -1,0 +1,88 @@
+"""The step after a copy or a rotation that checks whether every HSM of the cluster lists the new keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from hsmctl.base.errors import Conflict, Partial
+from hsmctl.base.polling import Wait
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.connection import Service
+from hsmctl.key.keys import Keys
+from hsmctl.key.planned_tokens import token_uses
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.replica import Replica
+
+_SECONDS = 30.0
+"""Maximum time until every HSM lists the keys."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _CheckInputs(Inputs):
+    """The new keys, and the replica that got them."""
+
+    keys: tuple[str, ...]
+    """Each is class:id:label, with id and label in hex."""
+    to: str
+    to_cluster: str
+
+    @property
+    def identities(self) -> list[Identity]:
+        parts = (each.split(":") for each in self.keys)
+        return [Identity(ObjectClass(kind), bytes.fromhex(own), bytes.fromhex(label)) for kind, own, label in parts]
+
+
+def replication_check(keys: Sequence[Key], target: Replica, cluster_id: str | None) -> tuple[Step, ...]:
+    """The step for keys that were created on `target`; none if that is not part of a cluster."""
+    if cluster_id is None:
+        return ()
+    identities = (key.identity for key in keys)
+    names = tuple(f"{each.object_class.value}:{each.key_id.hex()}:{each.label.hex()}" for each in identities)
+    inputs = _CheckInputs(keys=names, to=target.name, to_cluster=cluster_id)
+    says = f"check that every HSM of {cluster_id} lists {'the key' if len(keys) == 1 else 'the keys'}"
+    return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs.stored()),)
+
+
+class ReplicationCheck(Service):
+    """Checks that every HSM of a cluster lists keys."""
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How to run the step."""
+        return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses)}
+
+    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Find the HSMs that list the keys.
+
+        Raises:
+            Conflict: The HSM that the keys were copied to does not list them.
+            Partial: Another HSM does not list them in time, or cannot be read.
+        """
+        inputs, service = _CheckInputs.of(step.inputs), self.use(Keys)
+        cluster_id = inputs.to_cluster
+        first = self.connection.replica(inputs.to, cluster_id)
+        replicas = self.connection.replicas(self.account.cluster(cluster_id))
+        others = [each for each in replicas if each.cluster_id == cluster_id and each != first]
+        yield f"checking {', '.join(each.name for each in (first, *others))}"
+        keys = _find_keys(inputs.identities, service.list([first], seconds=_SECONDS).inventory.keys, first)
+        seen = service.seen(keys, (first, *others), seconds=_SECONDS)
+        if seen.missing_on:
+            what = f"not every HSM of {cluster_id} lists the copied keys"
+            why = f"seen on {', '.join(seen.seen_on) or 'none'}, not in time on {', '.join(seen.missing_on)}"
+            raise Partial(what, why, f"hsmctl sync check {cluster_id}")
+        # Being listed is a report by the HSM, not a proof.
+        return {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}
+
+
+def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], where: Replica) -> tuple[Key, ...]:
+    """The wanted keys, as the HSM that they were copied to lists them."""
+    found = tuple(key for key in keys if key.identity in wanted)
+    gone = {*wanted} - {key.identity for key in found}
+    if gone:
+        raise Conflict(f"{gone.pop()} is gone", f"{where.name} does not list it", "hsmctl key list")
+    return found
