@@ -11,8 +11,6 @@ from collections.abc import Mapping
 from hsmctl.agent.inventory import TokenOperation
 from hsmctl.agent.operations_bench import BENCHES
 from hsmctl.agent.operations_create import CREATING
-from hsmctl.agent.operations_create import CURVES as CURVES
-from hsmctl.agent.operations_create import generate as generate
 from hsmctl.agent.operations_object import DESTROYING, OBJECTS
 from hsmctl.agent.operations_probe import PROBES
 from hsmctl.agent.operations_use import USES

@@ -123,7 +123,7 @@ def test_a_long_listing_arrives_in_batches_and_ends_with_the_total(module: Modul
 TEAR = """
 import sys
 from pathlib import Path
-from hsmctl.agent import operations
+from hsmctl.agent import operations_create
 from hsmctl.agent.inventory import Module
 
 tokens, path, pin = sys.argv[1:]
@@ -137,7 +137,7 @@ def listed(size=None):
     module.login(session, pin)
     if size is None:
         for label in ("aa", "bb", "cc"):
-            operations.generate(
+            operations_create.generate(
                 module, session, {"kind": "aes", "size": "256", "label": label, "id": "", "extractable": False}
             )
     keys = [key for batch in module.batches(session) for key in batch]

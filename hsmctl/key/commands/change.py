@@ -8,7 +8,6 @@ import click
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.row_filter import Filter, searchable
-from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
@@ -163,7 +162,7 @@ def copy_keys(
 
     def plan() -> Plan:
         here, there = (_copy_end(session, name, cluster) for name in (source, target))
-        account = _account(session) if here.cluster_id or there.cluster_id else ""
+        account = session.connection.account.caller().account if here.cluster_id or there.cluster_id else ""
         return session.connection.use(KeyCopy).plan(here, there, pick, account)
 
     return run_change(session, options, plan)
@@ -235,18 +234,13 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
     replicas = _token_of_all(choice, names).whole_cluster()
     cluster_id = replicas[0].cluster_id or None
     if cluster_id is None:
-        return ChangeScope(
-            replicas=replicas,
-            cluster_id=None,
-            account="",
-            region="",
-        )
+        return ChangeScope(replicas=replicas, cluster_id=None, account="", region="")
     cluster = connection.account.cluster(cluster_id)
     return ChangeScope(
         replicas=replicas,
         cluster_id=cluster_id,
-        account=_account(choice.session),
-        region=connection.aws.plane.region,
+        account=connection.account.caller().account,
+        region=connection.account.region,
         backups=tuple(connection.aws.plane.backups(cluster_id)),
         retention_days=cluster.backup_retention_days,
     )
@@ -267,13 +261,7 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
         )
     found = connection.account.only(cluster)
     (replica,) = named(connection.replicas(found), [name])
-    lab = connection.context.kind is ContextKind.LAB
-    return CopyEnd(replica=replica, cluster_id=found.cluster_id, lab=lab)
-
-
-def _account(session: Session) -> str:
-    connection = session.connection
-    return connection.aws.identity(connection.context.account_id).caller().account
+    return CopyEnd(replica=replica, cluster_id=found.cluster_id, lab=connection.in_lab)
 
 
 verbs = (copy_keys, disable_keys, enable_keys, set_attributes, rename_key, rotate_key, delete_keys)

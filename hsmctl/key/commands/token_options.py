@@ -85,8 +85,7 @@ class TokenChoice:
         # Only the HSMs of one cluster hold the same keys; the tokens of a context are unrelated.
         if self.name is None or not first[0].cluster_id:
             return first
-        in_lab = self.session.connection.context.kind is ContextKind.LAB
-        beside = self.session.replicas(first[0].cluster_id if in_lab else self.cluster)
+        beside = self.session.replicas(first[0].cluster_id if self.session.connection.in_lab else self.cluster)
         return (*first, *(each for each in beside if each.cluster_id == first[0].cluster_id and each not in first))
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
@@ -21,12 +21,14 @@ from hsmctl.base.secret import Secret
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
 from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
-from hsmctl.token.io.remote_agent import Hosts, open_remote
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
 from hsmctl.token.rules.token_errors import Library, library_of, token_error
+
+if TYPE_CHECKING:
+    from hsmctl.token.io.remote_agent import Hosts
 
 LoginGate = Callable[[Replica, Login, float], AbstractContextManager[None]]
 """A context around each login: it may delay or refuse the login, and sees its outcome. The number is the deadline."""
@@ -114,6 +116,7 @@ class Tokens:
                 return open_module(address, self._locks, deadline, self._command, self._grace)
         if self._hosts is None:
             raise Conflict(f"no client host {address.host}", "no client hosts are configured", "hsmctl config show")
+        from hsmctl.token.io.remote_agent import open_remote  # loads the whole agent, to send it
 
         return open_remote(address, self._hosts, deadline)
 
