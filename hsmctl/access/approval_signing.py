@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from hsmctl.access.admins import Admins
 from hsmctl.access.approvals import fingerprint, registered_keys
 from hsmctl.access.io.approval_bundle import FileBundles
 from hsmctl.base.errors import Conflict
-from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import ApprovalBundle
@@ -31,13 +31,11 @@ class ApprovalSigner(Service):
             Denied: other users can read the key file, or its passphrase is wrong.
             Conflict: the token has expired, or the user cannot approve, or has registered another key.
         """
-        from hsmctl.access.signing_keys import SigningKeyOpener
-
-        bundle = FileBundles().read(path)
+        bundle = self.read(path)
         if bundle.expires_at <= self.clock.now():
             ended = f"it expired at {bundle.expires_at:%H:%M:%S} UTC"
             raise Conflict("the token of this bundle", ended, f"ask {bundle.asked_by} for a new bundle")
-        factor = self.use(SigningKeyOpener).open(key, lambda: self.connection.asked(Prompt(PromptKind.PASSPHRASE, key)))
+        factor = self.use(Admins).signing_key(key)
         name = check_name(user)
         if not replaced:
             self._check_key(bundle, name, fingerprint(factor.public_key))
@@ -46,11 +44,7 @@ class ApprovalSigner(Service):
         return signed
 
     def _check_key(self, bundle: ApprovalBundle, name: str, key: str) -> None:
-        """Refuse a signature that the HSMs would refuse: the requester's machine or this one knows the user's key.
-
-        Raises:
-            Conflict: the user is not registered, or with another key.
-        """
+        """Refuse a signature that the HSMs would refuse: the requester's machine or this one knows the user's key."""
         if bundle.approvers and name not in bundle.approvers:
             why = f"the cluster's approvers are {', '.join(bundle.approvers)}"
             raise Conflict(
@@ -58,7 +52,7 @@ class ApprovalSigner(Service):
             )
         known = {
             bundle.approvers.get(name, ""),
-            registered_keys(self.journal.records, bundle.cluster_id).get(name, ""),
+            registered_keys(self.journal, bundle.cluster_id).get(name, ""),
         } - {""}
         if known and key not in known:
             why = f"{name} registered the key with SHA-256 {' or '.join(each[:16] for each in sorted(known))}…"

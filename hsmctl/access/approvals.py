@@ -11,7 +11,7 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from hsmctl.access.io.approval_bundle import FileBundles
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted, shell_word
+from hsmctl.change.storage import Journal
 from hsmctl.connection import Service
 from hsmctl.host.approval import Approval
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, QuorumTopic, approvers
@@ -27,8 +28,11 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
-Records = Callable[[], Iterator[Mapping[str, object]]]
-"""Reads the journal, oldest record first."""
+MAX_TOKENS = 6
+"""How many tokens are created for one change, which is one hour of waiting."""
+_MARGIN = timedelta(seconds=2)
+"""A token is not used in its last seconds, because the command must arrive before it expires."""
+_POLL_SECONDS = 1.0
 
 
 def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
@@ -36,9 +40,9 @@ def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
     return {"approver": user, "approval_key": fingerprint(public_key), "cluster_id": cluster_id}
 
 
-def registered_keys(records: Records, cluster_id: str) -> dict[str, str]:
+def registered_keys(journal: Journal, cluster_id: str) -> dict[str, str]:
     """The fingerprint of the last key of each user."""
-    found = (record.get("found") for record in records() if record.get("kind") == "step-done")
+    found = (record.get("found") for record in journal.records() if record.get("kind") == "step-done")
     return {
         str(each["approver"]): str(each["approval_key"])
         for each in found
@@ -55,12 +59,6 @@ def fingerprint(public_key: str) -> str:
         return ""
 
 
-MAX_TOKENS = 6
-"""How many tokens are created for one change, which is one hour of waiting."""
-_MARGIN = timedelta(seconds=2)
-"""A token is not used in its last seconds, because the command must arrive before it expires."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApprovalRequest:
     """A change that needs approval."""
@@ -71,9 +69,6 @@ class ApprovalRequest:
     asked_by: str
     path: str
     """The path of the bundle; empty if none was given."""
-
-
-_POLL_SECONDS = 1.0
 
 
 class Approvals(Service):
@@ -116,7 +111,7 @@ class Approvals(Service):
     ) -> ApprovalBundle:
         """Create a token and write it into a new bundle."""
         token = _new_token(session, request)
-        keys = registered_keys(self.journal.records, request.cluster_id)
+        keys = registered_keys(self.journal, request.cluster_id)
         bundle = ApprovalBundle(
             cluster_id=request.cluster_id,
             service=request.service,

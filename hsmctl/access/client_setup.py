@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import pairwise
+from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster
@@ -20,12 +21,16 @@ from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component, ExpectedClient, check_client
 from hsmctl.host.rules.probe import LOCAL
+
+if TYPE_CHECKING:
+    from hsmctl.cluster.io.cluster_ca import CustomerCas
 
 FIXED_BY_ADDRESSES = ("addresses", "configuration", "cluster")
 """The findings that writing the addresses fixes."""
@@ -55,17 +60,57 @@ class CertificatePaths:
         return CertificatePaths(*paths)
 
 
+@dataclass(frozen=True, kw_only=True)
+class ConfigureInputs(Inputs):
+    """One run of the configure tool of a component."""
+
+    host: str
+    component: str
+    options: tuple[str, ...]
+
+
+@dataclass(frozen=True, kw_only=True)
+class FileInputs(Inputs):
+    """A file on a client host."""
+
+    host: str
+    path: str
+    pem: str | None = None
+    """The certificate to write into it."""
+    ca: str | None = None
+    """The file of that certificate on this machine, which earlier versions stored instead."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckInputs(Inputs):
+    """What the components of a client host must have; what is empty is not checked."""
+
+    host: str
+    addresses: tuple[str, ...]
+    certificate: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class NamedInputs(Inputs):
+    """What any of these steps can name."""
+
+    host: str
+    options: tuple[str, ...] = ()
+    path: str = ""
+    ca: str = ""
+
+
 def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
     """Write these addresses instead of all others."""
-    return _run_configure(host, component, f"-a {' '.join(addresses)}")
+    return _run_configure(host, component, "-a", *addresses)
 
 
 def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
     """Set the client certificate of a component, if one is given."""
     if pair is None:
         return ()
-    options = f"--client-cert-hsm-tls-file {pair.certificate} --client-key-hsm-tls-file {pair.key}"
-    return (_run_configure(host, component, options),)
+    options = ("--client-cert-hsm-tls-file", pair.certificate, "--client-key-hsm-tls-file", pair.key)
+    return (_run_configure(host, component, *options),)
 
 
 def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
@@ -78,24 +123,23 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
         hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
         raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
     path = absolute(path) if state.host == LOCAL else path
-    return _step(AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", host=state.host, path=path, pem=ca)
+    return _step(
+        AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", FileInputs(host=state.host, path=path, pem=ca)
+    )
 
 
 def client_uses(step: Step, _: StepResults) -> Uses:
-    """The host of a step, and the files that it names on this machine; `ca` is a file of earlier versions."""
-    inputs = step.inputs
-    named = (value for option, value in pairwise(inputs.get("options", "").split()) if option.endswith("-file"))
-    on_host = (inputs.get("path", ""), *named) if inputs["host"] == LOCAL else ()
-    return Uses(files=(inputs.get("ca", ""), *on_host), clients=(inputs["host"],))
+    """The host of a step, and the files that it names on this machine."""
+    inputs = NamedInputs.of(step.inputs)
+    named = (value for option, value in pairwise(inputs.options) if option.endswith("-file"))
+    on_host = (inputs.path, *named) if inputs.host == LOCAL else ()
+    return Uses(files=(inputs.ca, *on_host), clients=(inputs.host,))
 
 
 def check_result(host: str, addresses: Sequence[str], pair: CertificatePaths | None) -> Step:
     """Check the host afterwards, with the addresses and the certificate that it must have."""
-    shown = pair.certificate if pair else ""
-    says = f"check the configuration of {host}"
-    return _step(
-        AccessAction.CHECK_CLIENT, says, Effect.WAIT, host=host, addresses=" ".join(addresses), certificate=shown
-    )
+    inputs = CheckInputs(host=host, addresses=tuple(addresses), certificate=pair.certificate if pair else "")
+    return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
 
 
 def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: Sequence[str], ca: str) -> list[Step]:
@@ -110,7 +154,7 @@ def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: 
     known: Mapping[str, Callable[[str], Sequence[Step]]] = {
         **dict.fromkeys(FIXED_BY_ADDRESSES, lambda name: [set_addresses(state.host, name, addresses)]),
         "CA": lambda name: [install_ca_step(state, path, ca) for path in files.get(name, ())],
-        "retry mode": lambda name: [_run_configure(state.host, name, "--default-retry-mode standard")],
+        "retry mode": lambda name: [_run_configure(state.host, name, "--default-retry-mode", "standard")],
         "mode": lambda name: [_restrict_mode(state.host, paths[name])],
     }
     steps: list[Step] = []
@@ -120,18 +164,18 @@ def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: 
     return steps
 
 
-def _run_configure(host: str, component: str, options: str) -> Step:
-    says = f"configure-{component} {options}"
-    return _step(AccessAction.CONFIGURE_CLIENT, says, host=host, component=component, options=options)
+def _run_configure(host: str, component: str, *options: str) -> Step:
+    says = f"configure-{component} {' '.join(options)}"
+    return _step(AccessAction.CONFIGURE_CLIENT, says, ConfigureInputs(host=host, component=component, options=options))
 
 
 def _restrict_mode(host: str, path: str) -> Step:
     path = absolute(path) if host == LOCAL else path
-    return _step(AccessAction.CLOSE_FILE, f"allow only the owner to change {path}", host=host, path=path)
+    return _step(AccessAction.CLOSE_FILE, f"allow only the owner to change {path}", FileInputs(host=host, path=path))
 
 
-def _step(action: str, says: str, effect: Effect = Effect.CHANGE, **inputs: str) -> Step:
-    return Step(action=action, says=says, effect=effect, inputs=inputs)
+def _step(action: str, says: str, inputs: Inputs, effect: Effect = Effect.CHANGE) -> Step:
+    return Step(action=action, says=says, effect=effect, inputs=inputs.stored())
 
 
 class ClientSetups(Service):
@@ -211,12 +255,16 @@ class ClientSetups(Service):
         steps = [install_ca_step(state, path, pem) for path in state.ca_files]
         return self._plan(cluster, host, f"install the customer CA on {host}", steps)
 
+    @property
+    def _cas(self) -> CustomerCas:
+        from hsmctl.cluster.io.cluster_ca import CustomerCas  # loads cryptography
+
+        return self.use(CustomerCas)
+
     def _ca(self, path: str, cluster: Cluster) -> str:
         """The certificate in this file or in the context's; raises Conflict if it is not the cluster's CA."""
-        from hsmctl.cluster.io.cluster_ca import CustomerCas
-
-        pem = self.use(CustomerCas).own(absolute(path))
-        self.use(CustomerCas).ends(pem, cluster)
+        pem = self._cas.own(absolute(path))
+        self._cas.ends(pem, cluster)
         return pem
 
     def _changeable(self, host: str) -> ClientState:
@@ -268,30 +316,27 @@ class ClientSetups(Service):
 
     def _ends(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""
-        from hsmctl.cluster.io.cluster_ca import CustomerCas
-
         try:
-            return self.use(CustomerCas).ends(pem, cluster)
+            return self._cas.ends(pem, cluster)
         except Conflict:
             return None
 
     def _configure(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = step.inputs
-        yield f"running configure-{inputs['component']} on {inputs['host']}"
-        self.connection.clients.configure(inputs["host"], inputs["component"], inputs["options"].split())
+        run = ConfigureInputs.of(step.inputs)
+        yield f"running configure-{run.component} on {run.host}"
+        self.connection.clients.configure(run.host, run.component, list(run.options))
         return {}
 
     def _close_file(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield f"changing the mode of {step.inputs['path']} on {step.inputs['host']}"
-        self.connection.clients.close_file(step.inputs["host"], step.inputs["path"])
+        file = FileInputs.of(step.inputs)
+        yield f"changing the mode of {file.path} on {file.host}"
+        self.connection.clients.close_file(file.host, file.path)
         return {}
 
     def _install_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        from hsmctl.cluster.io.cluster_ca import CustomerCas
-
-        yield f"writing {step.inputs['path']} on {step.inputs['host']}"
-        pem = step.inputs.get("pem") or self.use(CustomerCas).own(step.inputs["ca"])
-        self.connection.clients.install_ca(step.inputs["host"], step.inputs["path"], pem)
+        file = FileInputs.of(step.inputs)
+        yield f"writing {file.path} on {file.host}"
+        self.connection.clients.install_ca(file.host, file.path, file.pem or self._cas.own(file.ca or ""))
         return {}
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -301,9 +346,9 @@ class ClientSetups(Service):
             Partial: a component is not.
         """
         yield "checking the configuration"
-        state, shown = self.connection.clients.look(step.inputs["host"]), step.inputs["certificate"]
-        wanted = set(step.inputs["addresses"].split())
-        wrong = [each.name for each in state.components if each.own_tool and not _is_set(each, wanted, shown)]
+        wanted = CheckInputs.of(step.inputs)
+        state = self.connection.clients.look(wanted.host)
+        wrong = [each.name for each in state.components if each.own_tool and not _is_set(each, wanted)]
         if wrong:
             why = f"still not configured correctly: {', '.join(wrong)}"
             raise Partial(state.host, why, f"hsmctl client check {shell_word(state.host)}")
@@ -312,7 +357,7 @@ class ClientSetups(Service):
     def _plan(
         self, cluster: Cluster, host: str, title: str, steps: Sequence[Step], pair: CertificatePaths | None = None
     ) -> Plan:
-        addressed = any(step.inputs.get("options", "").startswith("-a ") for step in steps)
+        addressed = any("-a" in NamedInputs.of(step.inputs).options for step in steps)
         check = check_result(host, _addresses(cluster) if addressed else (), pair)
         return Plan(
             title=title,
@@ -332,8 +377,8 @@ def _addresses(cluster: Cluster) -> tuple[str, ...]:
     return tuple(address for hsm in cluster.hsms if (address := hsm.address or hsm.address6))
 
 
-def _is_set(component: Component, addresses: set[str], certificate: str) -> bool:
-    """Whether a component has these addresses and this client certificate; an empty argument is not checked."""
+def _is_set(component: Component, wanted: CheckInputs) -> bool:
+    addresses, certificate = set(wanted.addresses), wanted.certificate
     clusters = component.configuration.clusters if component.configuration else ()
     has = {address for each in clusters for address in each.addresses}
     shown = {each.client_certificate for each in clusters}

@@ -9,21 +9,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admin_login import Admins
-from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.admins import AdminPlans, Admins
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Reader, Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
-from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses, host_uses
+from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.mtls import (
@@ -42,6 +42,7 @@ from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
 
 if TYPE_CHECKING:
+    from hsmctl.access.io.client_certificate import ClientCertificates
     from hsmctl.host.io.cli_session import CliSession
 
 KMS = "no-key-store"
@@ -57,7 +58,7 @@ _WHATS: Mapping[str, str] = {
     HOSTS: f"{LEAST_HOSTS} client hosts present a certificate that is valid for {LEAST_LIFE.days} more days",
     ADMIN: "the user admin can act",
 }
-_WAYS_OUT: Mapping[str, str] = {
+_FIXES: Mapping[str, str] = {
     KMS: "mTLS cannot be enforced on a cluster that KMS uses",
     ANCHORS: "hsmctl mtls register FILE",
     LASTING: "register an anchor with a later expiry, then configure certificates of it on the clients",
@@ -65,6 +66,37 @@ _WAYS_OUT: Mapping[str, str] = {
     ADMIN: "hsmctl user list",
 }
 _EFFECTS = ChangeEffects(service=QuorumTopic.CLUSTER)
+
+
+@dataclass(frozen=True, kw_only=True)
+class AnchorInputs(Inputs):
+    """A trust anchor to register, in PEM."""
+
+    certificate: str | None = None
+    path: str | None = None
+    """Its file, which earlier versions stored instead."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReferenceInputs(Inputs):
+    """A trust anchor that is registered."""
+
+    reference: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class EnforcementInputs(Inputs):
+    """The level to set."""
+
+    level: MtlsEnforcement
+
+
+@dataclass(frozen=True, kw_only=True)
+class InterlockInputs(Inputs):
+    """The cluster that a precondition of enforcement is about, and the client host that is asked."""
+
+    cluster_id: str
+    host: str
 
 
 class MutualTls(AdminPlans):
@@ -80,7 +112,7 @@ class MutualTls(AdminPlans):
             AccessAction.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
             AccessAction.SET_ENFORCEMENT: Runner(self._enforce, lambda _, __: None, uses=admin_uses),
         }
-        return Playbook(runners, {**self.use(ChangePreconditions).readers, **self._interlocks}, self._looking)
+        return Playbook(runners, {**self._preconditions.readers, **self._interlocks}, self._looking)
 
     @property
     def _interlocks(self) -> Mapping[str, Reader]:
@@ -89,7 +121,7 @@ class MutualTls(AdminPlans):
     @contextmanager
     def _looking(self) -> Iterator[Mapping[str, Reader]]:
         """The readers that check all preconditions again at the same time."""
-        with self.use(ChangePreconditions).looking() as readers:
+        with self._preconditions.looking() as readers:
             yield {**readers, **self._interlocks}
 
     def state(self, cluster: Cluster, host: str | None = None) -> MtlsState:
@@ -113,19 +145,16 @@ class MutualTls(AdminPlans):
             UsageError: the file is not an allowed CA certificate.
             Conflict: two other anchors are registered already.
         """
-        from hsmctl.access.io.client_certificate import ClientCertificates
-
         path = absolute(path)
-        certificate = ClientCertificates().anchor(path)
+        certificate = _certificates().anchor(path)
         known = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
         if certificate.strip() not in known and len(known) >= MAX_ANCHORS:
             raise Conflict("no more trust anchors", f"a cluster can have {MAX_ANCHORS}", "hsmctl mtls deregister 0x…")
+        inputs = AnchorInputs(certificate=certificate)
         register = access.step(
-            AccessAction.REGISTER_ANCHOR, f"register {path} as a trust anchor", certificate=certificate
+            AccessAction.REGISTER_ANCHOR, f"register {path} as a trust anchor", Effect.CHANGE, inputs
         )
-        check = access.step(
-            AccessAction.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, certificate=certificate
-        )
+        check = access.step(AccessAction.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, inputs)
         return self._plan(cluster, access, "register a trust anchor", (register, check), _EFFECTS)
 
     def plan_deregister(self, cluster: Cluster, access: AdminAccess, reference: str) -> Plan:
@@ -139,11 +168,9 @@ class MutualTls(AdminPlans):
             raise Conflict(
                 f"no trust anchor {reference}", f"the cluster has: {', '.join(known) or 'none'}", "hsmctl mtls status"
             )
-        step = access.step(
-            *(AccessAction.DEREGISTER_ANCHOR, f"deregister trust anchor {reference}", Effect.DESTROY),
-            reference=reference,
-        )
-        return self._plan(cluster, access, f"deregister trust anchor {reference}", (step,), _EFFECTS)
+        says = f"deregister trust anchor {reference}"
+        step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, ReferenceInputs(reference=reference))
+        return self._plan(cluster, access, says, (step,), _EFFECTS)
 
     def plan_enforce(
         self, cluster: Cluster, access: AdminAccess, level: MtlsEnforcement, sources: Precondition
@@ -160,24 +187,25 @@ class MutualTls(AdminPlans):
         tightens = level is MtlsEnforcement.CLUSTER
         effect = Effect.DESTROY if tightens else Effect.CHANGE
         says = "require a client certificate" if tightens else "allow connections without a client certificate"
-        step = access.step(AccessAction.SET_ENFORCEMENT, says, effect, level=level)
+        step = access.step(AccessAction.SET_ENFORCEMENT, says, effect, EnforcementInputs(level=level))
         extra = tuple(self._interlock(key, cluster, access) for key in _INTERLOCKS) if tightens else ()
         warnings = ("connections without a client certificate are dropped at once",) if tightens else ()
         plan = self._plan(cluster, access, f"mTLS enforcement: {level}", (step,), _EFFECTS, warnings)
         return replace(plan, preconditions=(*plan.preconditions, *extra, *((sources,) if tightens else ())))
 
     def _interlock(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
-        inputs = {"cluster_id": cluster.cluster_id, "host": access.host}
+        inputs = InterlockInputs(cluster_id=cluster.cluster_id, host=access.host).stored()
         return self._look_again(Precondition(what=_WHATS[key], holds=False, key=key, inputs=inputs), {})
 
     def _look_again(self, precondition: Precondition, _: StepResults) -> Precondition:
         """Check a precondition again. If it cannot be checked, it is not met."""
-        cluster = self.account.cluster(precondition.inputs["cluster_id"])
+        inputs = InterlockInputs.of(precondition.inputs)
+        cluster = self.account.cluster(inputs.cluster_id)
         try:
-            wrong = self._wrong(precondition.key, cluster, precondition.inputs["host"])
+            wrong = self._wrong(precondition.key, cluster, inputs.host)
         except HsmctlError as error:
             wrong = f"unknown: {error}"
-        return replace(precondition, holds=not wrong, why=wrong, fix=_WAYS_OUT[precondition.key])
+        return replace(precondition, holds=not wrong, why=wrong, fix=_FIXES[precondition.key])
 
     def _wrong(self, key: str, cluster: Cluster, host: str) -> str:
         """Why a precondition is not met; empty if it is met."""
@@ -206,26 +234,20 @@ class MutualTls(AdminPlans):
         return {host: self._shown(host, cluster_id, anchors) for host in self.connection.clients.names()}
 
     def _shown(self, host: str, cluster_id: str, anchors: Sequence[Anchor]) -> str:
-        from hsmctl.access.io.client_certificate import ClientCertificates
-
         try:
             with self.connection.console.open(cluster_id, host) as console:
                 entry = console.configuration().of(cluster_id)
                 if entry is None or not entry.client_certificate:
                     return "no client certificate in its configuration"
                 pem = self.connection.clients.read(host, entry.client_certificate)
-                ClientCertificates().check(
-                    pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE
-                )
+                _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
                 return "" if console.hsms() else "not connected to any HSM"
         except (Conflict, Unreachable, Denied, UsageError) as error:
             return str(error)
 
     def _ends(self, certificate: str) -> datetime | None:
-        from hsmctl.access.io.client_certificate import ClientCertificates
-
         try:
-            return ClientCertificates().ends(certificate)
+            return _certificates().ends(certificate)
         except UsageError:
             return None
 
@@ -258,7 +280,7 @@ class MutualTls(AdminPlans):
         return {"trust_anchor": anchor.reference, "coverage": anchor.coverage}
 
     def _deregister(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        reference = step.inputs["reference"]
+        reference = ReferenceInputs.of(step.inputs).reference
         yield from self.use(Admins).act(
             step, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
         )
@@ -267,10 +289,10 @@ class MutualTls(AdminPlans):
     def _deregistered(self, step: Step, _: StepResults) -> StepResults | None:
         with self._opened(step) as console:
             known = [anchor.reference for anchor in console.anchors()]
-        return None if step.inputs["reference"] in known else {}
+        return None if ReferenceInputs.of(step.inputs).reference in known else {}
 
     def _enforce(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        level, seen = MtlsEnforcement(step.inputs["level"]), []
+        level, seen = EnforcementInputs.of(step.inputs).level, []
 
         def act(session: CliSession, approval: Approval | None) -> None:
             session.set_enforcement(level, approval)
@@ -280,10 +302,8 @@ class MutualTls(AdminPlans):
         return {"mtls_enforcement": seen[0]}
 
     def _certificate(self, step: Step) -> str:
-        """The trust anchor of a step; earlier versions stored only its path."""
-        from hsmctl.access.io.client_certificate import ClientCertificates
-
-        return step.inputs.get("certificate") or ClientCertificates().anchor(step.inputs["path"])
+        inputs = AnchorInputs.of(step.inputs)
+        return inputs.certificate or _certificates().anchor(inputs.path or "")
 
     def _anchor(self, step: Step) -> Anchor | None:
         wanted = self._certificate(step).strip()
@@ -291,9 +311,15 @@ class MutualTls(AdminPlans):
             return next((each for each in console.anchors() if each.certificate.strip() == wanted), None)
 
 
+def _certificates() -> ClientCertificates:
+    from hsmctl.access.io.client_certificate import ClientCertificates  # loads cryptography
+
+    return ClientCertificates()
+
+
 def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
     def with_file(step: Step, found: StepResults) -> Uses:
         used = uses(step, found)
-        return replace(used, files=(*used.files, step.inputs.get("path", "")))
+        return replace(used, files=(*used.files, AnchorInputs.of(step.inputs).path or ""))
 
     return with_file

@@ -11,16 +11,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admin_login import Admins
-from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.admins import AdminPlans, Admins
 from hsmctl.access.approvals import registration
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
@@ -44,6 +43,34 @@ class QuorumState:
     admins: tuple[HsmUser, ...]
 
 
+@dataclass(frozen=True, kw_only=True)
+class ApproverInputs(Inputs):
+    """The key with which an admin approves."""
+
+    key: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class QuorumValueInputs(Inputs):
+    """The number of approvals that a service is to need."""
+
+    service: QuorumTopic
+    value: int
+
+    @property
+    def results(self) -> StepResults:
+        """What the step reports once the value is set."""
+        return {f"quorum_{self.service}": str(self.value)}
+
+
+@dataclass(frozen=True, kw_only=True)
+class TokenDeletionInputs(Inputs):
+    """Whose open tokens are deleted."""
+
+    everybody: str
+    """Empty for those of the admin alone."""
+
+
 class Quorums(AdminPlans):
     """Approvals of clusters."""
 
@@ -57,7 +84,7 @@ class Quorums(AdminPlans):
             AccessAction.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses),
             AccessAction.DELETE_TOKENS: Runner(self._delete, lambda _, __: None, uses=admin_uses),
         }
-        return Playbook(runners, self.use(ChangePreconditions).readers, self.use(ChangePreconditions).looking)
+        return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
 
     def state(self, cluster: Cluster, host: str | None = None) -> QuorumState:
         """Read quorum values, approvers and open tokens, without a login.
@@ -82,9 +109,8 @@ class Quorums(AdminPlans):
         """Plan to register the admin who logs in as an approver with this key. It replaces an earlier key."""
         find(self.state(cluster, access.host).admins, access.admin)
         key = planned_key(key)
-        step = access.step(
-            AccessAction.REGISTER_APPROVER, f"register {key} as the approval key of {access.admin}", key=key
-        )
+        says = f"register {key} as the approval key of {access.admin}"
+        step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, ApproverInputs(key=key))
         return self._plan(
             cluster, access, f"register {access.admin} as an approver", (step,), ChangeEffects(user=access.admin)
         )
@@ -99,44 +125,43 @@ class Quorums(AdminPlans):
         state = self.state(cluster, access.host)
         check_value(state.admins, state.values, service, value)
         says = f"set the approvals for {service} to {_said(approvals(value))} (now {_said(state.values[service])})"
-        step = access.step(AccessAction.SET_QUORUM, says, service=service, value=str(value))
+        step = access.step(
+            AccessAction.SET_QUORUM, says, Effect.CHANGE, QuorumValueInputs(service=service, value=value)
+        )
         effects, title = ChangeEffects(service=QuorumTopic.QUORUM), f"quorum {service} = {_said(approvals(value))}"
         return self._plan(cluster, access, title, (step,), effects, _open_to_one(state.values, service, value))
 
     def plan_delete_tokens(self, cluster: Cluster, access: AdminAccess, *, everybody: bool) -> Plan:
         """Plan to delete the admin's open tokens, or those of all users."""
         whose = "all users" if everybody else access.admin
-        step = access.step(
-            AccessAction.DELETE_TOKENS, f"delete the open tokens of {whose}", everybody="yes" if everybody else ""
-        )
+        inputs = TokenDeletionInputs(everybody="yes" if everybody else "")
+        step = access.step(AccessAction.DELETE_TOKENS, f"delete the open tokens of {whose}", Effect.CHANGE, inputs)
         return self._plan(cluster, access, f"delete the quorum tokens of {whose}", (step,), ChangeEffects())
 
     def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        from hsmctl.access.signing_keys import SigningKeyOpener
-
-        key = step.inputs["key"]
-        factor = self.use(SigningKeyOpener).open(key, lambda: self.connection.asked(Prompt(PromptKind.PASSPHRASE, key)))
+        access = AdminAccess.of(step.inputs)
+        factor = self.use(Admins).signing_key(ApproverInputs.of(step.inputs).key)
         yield from self.use(Admins).act(step, None, lambda session, _: session.register_approver(factor))
-        return registration(step.inputs["cluster_id"], step.inputs["admin"].lower(), factor.public_key)
+        return registration(access.cluster_id, access.admin.lower(), factor.public_key)
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        service, value = QuorumTopic(step.inputs["service"]), int(step.inputs["value"])
+        wanted = QuorumValueInputs.of(step.inputs)
 
         def act(session: CliSession, approval: Approval | None) -> None:
-            session.set_quorum_value(service, value, approval)
+            session.set_quorum_value(wanted.service, wanted.value, approval)
 
         yield from self.use(Admins).act(step, QuorumTopic.QUORUM, act)
-        return {f"quorum_{service}": str(value)}
+        return wanted.results
 
     def _is_set(self, step: Step, _: StepResults) -> StepResults | None:
         """The value, if it is already set."""
-        service, value = step.inputs["service"], step.inputs["value"]
+        wanted = QuorumValueInputs.of(step.inputs)
         with self._opened(step) as console:
-            now = console.quorum()[0].get(service)
-        return {f"quorum_{service}": value} if now == approvals(int(value)) else None
+            now = console.quorum()[0].get(wanted.service)
+        return wanted.results if now == approvals(wanted.value) else None
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        everybody = bool(step.inputs["everybody"])
+        everybody = bool(TokenDeletionInputs.of(step.inputs).everybody)
         yield from self.use(Admins).act(step, None, lambda session, _: session.delete_tokens(everybody=everybody))
         return {}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from hsmctl.access.io.signing_key_file import FileSigningKeys
+from hsmctl.access.io.signing_key_file import BITS, open_key_file
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.connection import Service
@@ -16,7 +16,6 @@ from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
-BITS = 2048
 _SECONDS = 60.0
 """The time limit for one signature, including connection and login."""
 
@@ -27,13 +26,15 @@ class SigningKeyOpener(Service):
     def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
         """Open a key. A key on a token is searched now; each signature needs a login with the PIN.
 
+        HSMs verify only RSA-2048; documents can be signed with any RSA or EC key.
+
         Raises:
-            UsageError: the key is of another type (see `SigningKeys`), or the URI is not valid.
+            UsageError: the key is of another type, or the URI is not valid.
             Conflict: the context has no such token, or the token has no such key.
             Denied: the PIN is refused, other users can read the file, or its passphrase is wrong.
         """
         if not place.startswith(SCHEME):
-            return FileSigningKeys().open(place, passphrase, for_hsm=for_hsm)
+            return open_key_file(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
         replica = self._token(name.uri)
         key, public = self.use(KeyCertificates).public((replica,), name, seconds=_SECONDS)

@@ -22,7 +22,7 @@ from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
-from hsmctl.kms.keys import KEY_ID, KmsKeys, check_state, key_id_of, wait_step
+from hsmctl.kms.keys import KEY_ID, KmsKeyInputs, KmsKeys, check_state, key_id_of, wait_step
 from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, key_usage
 from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
@@ -61,6 +61,27 @@ class ImportSource:
         return f"{'RSAES_OAEP' if secret else 'RSA_AES_KEY_WRAP'}_SHA_{self.hash.removeprefix('sha')}"
 
 
+@dataclass(frozen=True, kw_only=True)
+class ImportInputs(KmsKeyInputs):
+    """How and where a key is wrapped; the key and its token have inputs of their own beside these."""
+
+    algorithm: str
+    hash: str
+    expires: str
+    """ISO 8601; empty for never."""
+    on: str
+    realm: str
+    """The id of the token's cluster; empty if it has none."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PublicKeyInputs(KmsKeyInputs):
+    """The public key that KMS must have."""
+
+    public: str
+    """DER in hex."""
+
+
 class KmsImport(Service):
     """Plans and runs imports."""
 
@@ -81,7 +102,7 @@ class KmsImport(Service):
         key, replica = source.key, source.replica
         description = new.description or f"{key.identity} of {replica.cluster_id or replica.name}"
         new = replace(new, spec=key_spec(key), usage=key_usage(key, purpose), description=description)
-        steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, {}))
+        steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, None))
         return self._plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
 
     def into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
@@ -94,7 +115,7 @@ class KmsImport(Service):
             why = f"it is {target.spec} with origin {target.origin}, not {key_spec(source.key)} with origin EXTERNAL"
             raise Conflict(f"cannot import into {target.name}", why, "leave out --into to create a KMS key")
         check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED)
-        steps = _import_steps(source, expires, {KEY_ID: target.arn})
+        steps = _import_steps(source, expires, target.arn)
         return self._plan(source, target.name, target.key_id, steps, expires)
 
     def runners(self) -> Mapping[str, Runner]:
@@ -127,14 +148,14 @@ class KmsImport(Service):
         return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der") if len(shows) == 1 else b""
 
     def _import(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        key_id, inputs = key_id_of(step, found), step.inputs
-        parameters = self.use(AwsKmsKeys).import_parameters(key_id, inputs["algorithm"])
-        yield f"wrapping the key on {inputs['on']}"
-        with self._planned.opened(inputs, inputs["realm"], _SECONDS) as (at, token):
-            wrapped = self._wrapped(at, token, _unchanged(token, key_of_inputs(inputs)), parameters, inputs["hash"])
-        expires = datetime.fromisoformat(inputs["expires"]) if inputs["expires"] else None
+        key_id, inputs, key = key_id_of(step, found), ImportInputs.of(step.inputs), key_of_inputs(step.inputs)
+        parameters = self.use(AwsKmsKeys).import_parameters(key_id, inputs.algorithm)
+        yield f"wrapping the key on {inputs.on}"
+        with self._planned.opened(step.inputs, inputs.realm, _SECONDS) as (at, token):
+            wrapped = self._wrapped(at, token, _unchanged(token, key), parameters, inputs.hash)
+        expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
         self.use(AwsKmsKeys).import_material(key_id, parameters.token, wrapped, expires)
-        self.journal.append(IMPORT_RECORD, {**key_inputs(key_of_inputs(inputs)), KEY_ID: key_id.rpartition("/")[2]})
+        self.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: key_id.rpartition("/")[2]})
         return {"expires": instant(expires) if expires else "never"}
 
     def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:
@@ -152,29 +173,36 @@ class KmsImport(Service):
     def _check(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield from ()
         key_id = key_id_of(step, found)
-        if self.use(AwsKmsKeys).public_key(key_id).hex() != step.inputs["public"]:
+        if self.use(AwsKmsKeys).public_key(key_id).hex() != PublicKeyInputs.of(step.inputs).public:
             why = "its public key is not the one that the token has under the same label and id"
             raise OperationFailed(f"KMS key {key_id}", why, f"hsmctl kms key disable {key_id}; hsmctl key lint")
         return {"public_key": "the same in KMS and on the token"}
 
 
-def _import_steps(source: ImportSource, expires: datetime | None, target: Mapping[str, str]) -> tuple[Step, ...]:
+def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | None) -> tuple[Step, ...]:
     at = source.replica
-    how = {"algorithm": source.algorithm, "hash": source.hash, "expires": expires.isoformat() if expires else ""}
+    how = ImportInputs(
+        kms_key_id=key_id,
+        algorithm=source.algorithm,
+        hash=source.hash,
+        expires=expires.isoformat() if expires else "",
+        on=at.name,
+        realm=at.cluster_id or "",
+    )
     wrap = Step(
         action=KmsAction.IMPORT_KMS_KEY,
         says=f"wrap {source.key.identity} on {at.name} ({source.algorithm}) and import it",
-        inputs={**target, **key_inputs(source.key), **how, **source.token, "realm": at.cluster_id or ""},
+        inputs={**key_inputs(source.key), **how.stored(), **source.token},
         permissions=("kms:GetParametersForImport", "kms:ImportKeyMaterial"),
     )
     check = Step(
         action=KmsAction.CHECK_KMS_KEY,
         says="check that KMS has the same public key",
         effect=Effect.WAIT,
-        inputs={**target, "public": source.public.hex()},
+        inputs=PublicKeyInputs(kms_key_id=key_id, public=source.public.hex()).stored(),
         permissions=("kms:GetPublicKey",),
     )
-    return wrap, wait_step(KmsKeyState.ENABLED, target), *((check,) if source.public else ())
+    return wrap, wait_step(KmsKeyState.ENABLED, key_id), *((check,) if source.public else ())
 
 
 def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.access.admin_login import Admins
+from hsmctl.access.admins import Admins
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -40,7 +40,7 @@ class KmsKeyReader(Service):
             Conflict: there is none.
         """
         reference = key_reference(name)
-        key = self.use(AwsKmsKeys).describe(reference)
+        key = self._kms.describe(reference)
         if key is None:
             why = f"this account has none in {self.plane.region}"
             raise Conflict(f"no KMS key {reference}", why, "hsmctl kms key list")
@@ -49,16 +49,10 @@ class KmsKeyReader(Service):
     def all(self) -> tuple[Sequence[KmsKey], Mapping[str, HsmctlError]]:
         """The account's own keys by name, and the errors of those that cannot be read. KMS has no filter for them."""
         aliases: dict[str, tuple[str, ...]] = {}
-        for alias, key_id in sorted(self.use(AwsKmsKeys).aliases().items()):
+        for alias, key_id in sorted(self._kms.aliases().items()):
             aliases[key_id] = (*aliases.get(key_id, ()), alias)
-        ids = [
-            key_id
-            for key_id in self.use(AwsKmsKeys).ids()
-            if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")
-        ]
-        found = dict(
-            each(ids, self.use(AwsKmsKeys).describe, clock=self.clock, deadline=self.clock.monotonic() + _SECONDS)
-        )
+        ids = [key_id for key_id in self._kms.ids() if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")]
+        found = dict(each(ids, self._kms.describe, clock=self.clock, deadline=self.clock.monotonic() + _SECONDS))
         read = (one.value for one in found.values() if isinstance(one, Ok) and one.value)
         keys = sorted((replace(key, aliases=aliases.get(key.key_id, ())) for key in read), key=lambda key: key.name)
         return keys, {key_id: one.error for key_id, one in found.items() if isinstance(one, Failed)}
@@ -97,7 +91,7 @@ class KmsKeyReader(Service):
     def last_use(self, key: KmsKey) -> Outcome[LastUse]:
         """The last use as KMS recorded it."""
         try:
-            return Ok(self.use(AwsKmsKeys).last_use(key.key_id))
+            return Ok(self._kms.last_use(key.key_id))
         except HsmctlError as error:
             return Failed(error)
 
@@ -116,6 +110,10 @@ class KmsKeyReader(Service):
             cut = f"earlier callers: only the newest {len(read.events):,} events of KMS were read"
             found = replace(found, unknown=(*unknown, cut))
         return replace(found, since=since, callers=callers(key.arn, read.events))
+
+    @property
+    def _kms(self) -> AwsKmsKeys:
+        return self.use(AwsKmsKeys)
 
     def _backing_keys(self, store: KeyStore, access: AdminAccess) -> tuple[Mapping[str, str], str]:
         """The references of the cluster's backing keys by label, and why they may not be all."""
@@ -137,7 +135,7 @@ class KmsKeyReader(Service):
         if here not in arn:
             return Backing.ELSEWHERE
         try:
-            key = self.use(AwsKmsKeys).describe(arn)
+            key = self._kms.describe(arn)
         except HsmctlError:
             return Backing.UNKNOWN
         if key is None:

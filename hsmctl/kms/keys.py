@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import uuid
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from functools import partial
 
@@ -15,6 +15,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Reader, Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -32,7 +33,7 @@ from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import repeat
 
 KEY_ID = "kms_key_id"
-"""The name of the key's id among the inputs and results of steps."""
+"""The name of the key's id among the results of steps."""
 _UNUSABLE = "kms-key-unusable"
 _VISIBLE = timedelta(minutes=5)
 """How long to wait until KMS shows a change; its answers are eventually consistent."""
@@ -40,6 +41,50 @@ _NEXT: Mapping[str, str] = {
     KmsKeyState.PENDING_DELETION: "hsmctl kms key undelete {}",
     KmsKeyState.PENDING_IMPORT: "hsmctl kms key import --from KEY --into {} --expires WHEN",
 }
+
+
+@dataclass(frozen=True, kw_only=True)
+class KmsKeyInputs(Inputs):
+    """The key that a step or a precondition is about."""
+
+    kms_key_id: str | None = None
+    """None if an earlier step creates it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NewKeyInputs(Inputs):
+    """A key to create."""
+
+    new: str
+    """A `NewKmsKey` in JSON."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class AliasInputs(Inputs):
+    """An alias to create."""
+
+    alias: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class KeyStateInputs(KmsKeyInputs):
+    """The state to wait for."""
+
+    state: KmsKeyState
+
+
+@dataclass(frozen=True, kw_only=True)
+class KeyDeletionInputs(Inputs):
+    """The waiting period before KMS deletes a key."""
+
+    days: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class HoldInputs(Inputs):
+    """The cluster that must not be on hold."""
+
+    cluster_id: str
 
 
 def check_state(key: KmsKey, verb: str, *allowed: KmsKeyState) -> None:
@@ -52,15 +97,16 @@ def check_state(key: KmsKey, verb: str, *allowed: KmsKeyState) -> None:
         raise Conflict(f"cannot {verb} {key.name}", f"its state is {key.state}", hint)
 
 
-def wait_step(state: KmsKeyState, inputs: Mapping[str, str]) -> Step:
+def wait_step(state: KmsKeyState, key_id: str | None = None) -> Step:
     """Wait until KMS shows the key in a state."""
     says = f"wait until KMS shows the key as {state}"
-    return replace(_step(KmsAction.WAIT_KMS_KEY, says, "DescribeKey", state=state, **inputs), effect=Effect.WAIT)
+    inputs = KeyStateInputs(kms_key_id=key_id, state=state)
+    return replace(_step(KmsAction.WAIT_KMS_KEY, says, "DescribeKey", inputs=inputs), effect=Effect.WAIT)
 
 
 def key_id_of(step: Step, found: StepResults) -> str:
     """The id of the key that a step names, or that an earlier step created."""
-    return step.inputs.get(KEY_ID) or found[KEY_ID]
+    return KmsKeyInputs.of(step.inputs).kms_key_id or found[KEY_ID]
 
 
 class KmsKeys(Service):
@@ -77,14 +123,14 @@ class KmsKeys(Service):
 
     def creation_steps(self, new: NewKmsKey) -> tuple[Step, ...]:
         """The steps that create a key and its alias; raises Conflict if the alias exists."""
-        if new.alias and (other := self.use(AwsKmsKeys).aliases().get(new.alias)):
+        if new.alias and (other := self._kms.aliases().get(new.alias)):
             raise Conflict(f"{new.alias} exists", f"it is an alias of {other}", "choose another alias")
         tagged = json.dumps(asdict(replace(new, tags={**new.tags, REQUEST_TAG: str(uuid.uuid4())})))
         says = f"create a KMS key ({new.spec}, {new.usage}) with {'your' if new.policy else 'the default'} key policy"
-        alias = _step(KmsAction.NAME_KMS_KEY, f"create {new.alias}", "CreateAlias", alias=new.alias)
+        alias = _step(KmsAction.NAME_KMS_KEY, f"create {new.alias}", "CreateAlias", inputs=AliasInputs(alias=new.alias))
         return (
-            _step(KmsAction.CREATE_KMS_KEY, says, "CreateKey", "TagResource", new=tagged),
-            wait_step(KmsKeyState.ENABLED if new.store_id else KmsKeyState.PENDING_IMPORT, {}),
+            _step(KmsAction.CREATE_KMS_KEY, says, "CreateKey", "TagResource", inputs=NewKeyInputs(new=tagged)),
+            wait_step(KmsKeyState.ENABLED if new.store_id else KmsKeyState.PENDING_IMPORT),
             *((alias,) if new.alias else ()),
         )
 
@@ -107,7 +153,10 @@ class KmsKeys(Service):
         held = (self._not_on_hold(key.cluster_id),) if key.cluster_id else ()
         must = (*held, _unusable(key), unused(key, self.use(KmsKeyReader).last_use(key), self.clock.now()))
         step = _step(
-            KmsAction.DELETE_KMS_KEY, f"delete {key.name} in {days} days", "ScheduleKeyDeletion", days=str(days)
+            KmsAction.DELETE_KMS_KEY,
+            f"delete {key.name} in {days} days",
+            "ScheduleKeyDeletion",
+            inputs=KeyDeletionInputs(days=days),
         )
         return self._plan(
             key,
@@ -128,38 +177,45 @@ class KmsKeys(Service):
             KmsAction.CREATE_KMS_KEY: Runner(self._create, self._created, late=self.connection.grace_time),
             KmsAction.WAIT_KMS_KEY: Runner(self._wait),
             KmsAction.NAME_KMS_KEY: Runner(self._name, self._named),
-            KmsAction.ENABLE_KMS_KEY: Runner(partial(_call, self.use(AwsKmsKeys).enable), repeat),
-            KmsAction.DISABLE_KMS_KEY: Runner(partial(_call, self.use(AwsKmsKeys).disable), repeat),
+            KmsAction.ENABLE_KMS_KEY: Runner(partial(_call, self._kms.enable), repeat),
+            KmsAction.DISABLE_KMS_KEY: Runner(partial(_call, self._kms.disable), repeat),
             KmsAction.DELETE_KMS_KEY: Runner(self._delete, self._deleted),
-            KmsAction.UNDELETE_KMS_KEY: Runner(partial(_call, self.use(AwsKmsKeys).cancel_deletion), self._undeleted),
+            KmsAction.UNDELETE_KMS_KEY: Runner(partial(_call, self._kms.cancel_deletion), self._undeleted),
         }
 
     def readers(self) -> Mapping[str, Reader]:
         """How the preconditions of a deletion are checked again."""
         return {
-            SafetyCheck.HOLD: lambda before, _: self._not_on_hold(before.inputs["cluster_id"]),
-            _UNUSABLE: lambda before, _: _unusable(self.use(KmsKeyReader).find(before.inputs[KEY_ID])).waived_by(
-                before.waived
-            ),
+            SafetyCheck.HOLD: lambda before, _: self._not_on_hold(HoldInputs.of(before.inputs).cluster_id),
+            _UNUSABLE: self._still_unusable,
         }
 
+    @property
+    def _kms(self) -> AwsKmsKeys:
+        return self.use(AwsKmsKeys)
+
     def _plan(self, key: KmsKey, step: Step, *warnings: str) -> Plan:
-        named = replace(step, inputs={**step.inputs, KEY_ID: key.arn})
+        named = replace(step, inputs={**step.inputs, **KmsKeyInputs(kms_key_id=key.arn).stored()})
         return self.connection.plan("kms", step.says, None, (named,), subject=key.key_id, warnings=warnings)
 
+    def _still_unusable(self, before: Precondition, _: StepResults) -> Precondition:
+        key = self.use(KmsKeyReader).find(KmsKeyInputs.of(before.inputs).kms_key_id or "")
+        return _unusable(key).waived_by(before.waived)
+
     def _not_on_hold(self, cluster_id: str) -> Precondition:
-        return replace(no_hold(cluster_id, Ok(self.connection.holds.of(cluster_id))), inputs={"cluster_id": cluster_id})
+        inputs = HoldInputs(cluster_id=cluster_id).stored()
+        return replace(no_hold(cluster_id, Ok(self.connection.holds.of(cluster_id))), inputs=inputs)
 
     def _create(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield from ()
-        return {KEY_ID: self.use(AwsKmsKeys).create(NewKmsKey(**json.loads(step.inputs["new"])))}
+        return {KEY_ID: self._kms.create(_new_key(step))}
 
     def _created(self, step: Step, _: StepResults) -> StepResults | None:
         """The key with the request's tag; raises Unreachable if KMS did not answer for a key that could be it."""
-        new, (keys, errors) = NewKmsKey(**json.loads(step.inputs["new"])), self.use(KmsKeyReader).all()
+        new, (keys, errors) = _new_key(step), self.use(KmsKeyReader).all()
         for key in keys:
             alike = key.origin in tuple(KmsOrigin) and key.description == new.description
-            if alike and self.use(AwsKmsKeys).tags(key.key_id).get(REQUEST_TAG) == new.tags[REQUEST_TAG]:
+            if alike and self._kms.tags(key.key_id).get(REQUEST_TAG) == new.tags[REQUEST_TAG]:
                 return {KEY_ID: key.key_id}
         for error in errors.values():
             if isinstance(error, Unreachable):
@@ -168,8 +224,8 @@ class KmsKeys(Service):
 
     def _wait(self, step: Step, found: StepResults) -> Wait[StepResults]:
         key = yield from until(
-            lambda: self.use(AwsKmsKeys).describe(key_id_of(step, found)),
-            lambda key: key is not None and key.state == step.inputs["state"],
+            lambda: self._kms.describe(key_id_of(step, found)),
+            lambda key: key is not None and key.state == KeyStateInputs.of(step.inputs).state,
             lambda key: f"the key is {key.state if key else 'not visible yet'}",
             clock=self.clock,
             every=self.connection.poll_interval,
@@ -178,27 +234,31 @@ class KmsKeys(Service):
         return {"arn": key.arn} if key else {}
 
     def _name(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        return _call(partial(self.use(AwsKmsKeys).create_alias, step.inputs["alias"]), step, found)
+        return _call(partial(self._kms.create_alias, AliasInputs.of(step.inputs).alias), step, found)
 
     def _named(self, step: Step, found: StepResults) -> StepResults | None:
-        return {} if self.use(AwsKmsKeys).aliases().get(step.inputs["alias"]) == found[KEY_ID] else None
+        return {} if self._kms.aliases().get(AliasInputs.of(step.inputs).alias) == found[KEY_ID] else None
 
-    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield from ()
-        return {
-            "deletion": instant(self.use(AwsKmsKeys).schedule_deletion(step.inputs[KEY_ID], int(step.inputs["days"])))
-        }
+        days = KeyDeletionInputs.of(step.inputs).days
+        return {"deletion": instant(self._kms.schedule_deletion(key_id_of(step, found), days))}
 
-    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
-        key = self.use(AwsKmsKeys).describe(step.inputs[KEY_ID])
+    def _deleted(self, step: Step, found: StepResults) -> StepResults | None:
+        key = self._kms.describe(key_id_of(step, found))
         return {} if key is None or key.state == KmsKeyState.PENDING_DELETION else None
 
     def _undeleted(self, step: Step, found: StepResults) -> StepResults | None:
         return {} if self._deleted(step, found) is None else None
 
 
-def _step(action: str, says: str, *operations: str, **inputs: str) -> Step:
-    return Step(action=action, says=says, inputs=inputs, permissions=tuple(f"kms:{name}" for name in operations))
+def _step(action: str, says: str, *operations: str, inputs: Inputs | None = None) -> Step:
+    permissions = tuple(f"kms:{name}" for name in operations)
+    return Step(action=action, says=says, inputs=inputs.stored() if inputs else {}, permissions=permissions)
+
+
+def _new_key(step: Step) -> NewKmsKey:
+    return NewKmsKey(**json.loads(NewKeyInputs.of(step.inputs).new))
 
 
 def _call(change: Callable[[str], None], step: Step, found: StepResults) -> Wait[StepResults]:
@@ -217,5 +277,5 @@ def _unusable(key: KmsKey) -> Precondition:
         why=f"its state is {key.state}",
         fix=f"hsmctl kms key disable {key.name}, so remaining users notice; or add --now REASON",
         waiver="--now",
-        inputs={KEY_ID: key.arn},
+        inputs=KmsKeyInputs(kms_key_id=key.arn).stored(),
     )

@@ -11,7 +11,7 @@ from hsmctl.connection import Service
 from hsmctl.kms.key_import import KmsImport
 from hsmctl.kms.keys import KmsKeys
 from hsmctl.kms.rules.store import STATE_CHECK
-from hsmctl.kms.stores import StoreRunners
+from hsmctl.kms.stores import KeyStores
 
 
 class KmsSteps(Service):
@@ -19,7 +19,7 @@ class KmsSteps(Service):
 
     def playbook(self) -> Playbook:
         """The steps of one plan; the password of kmsuser that they set is forgotten with them."""
-        stores, keys = StoreRunners(self.connection), self.use(KmsKeys)
+        stores, keys = self.use(KeyStores), self.use(KmsKeys)
 
         @contextmanager
         def looking() -> Iterator[Mapping[str, Reader]]:

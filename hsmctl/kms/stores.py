@@ -11,10 +11,11 @@ from __future__ import annotations
 import secrets
 import string
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import partial
 
-from hsmctl.access.admin_login import Act, Admins
+from hsmctl.access.admins import Act, Admins
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -22,6 +23,7 @@ from hsmctl.base.polling import Wait, until
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import instant, shell_word
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -29,11 +31,10 @@ from hsmctl.change.storage import Journal
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.connection import Connection, Service
+from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
-from hsmctl.kms import stores as steps
 from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules import preflight
@@ -48,6 +49,8 @@ from hsmctl.kms.rules.store import (
     NEEDS_CLUSTER,
     NEEDS_PASSWORD,
     KmsPassword,
+    StateInputs,
+    StoreInputs,
     cause,
     check_kms_password,
     check_store_name,
@@ -58,10 +61,48 @@ from hsmctl.kms.store_checks import StoreChecks
 
 _BY_HAND = ("INTERNAL_ERROR", "NETWORK_ERRORS", "USER_LOGGED_IN")
 """Causes that hsmctl can neither see nor remove."""
+_LIMIT = timedelta(minutes=30)
+"""How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
+_ERROR_RECORD = "key-store-error"
+_SET_PASSWORD = f"set a random password for {KMS_USER}; create the user where it is missing"
+_UPDATE, _DESCRIBE = "kms:UpdateCustomKeyStore", "kms:DescribeCustomKeyStores"
+
+Passwords = dict[str, Secret]
+"""The passwords of kmsuser that one operation has set and not yet given to KMS, by cluster."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PasswordInputs(Inputs):
+    """Where the password that KMS gets comes from."""
+
+    typed: str
+    """Empty if an earlier step sets it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NewStoreInputs(Inputs):
+    """A key store to create."""
+
+    name: str
+    anchor: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class MoveInputs(Inputs):
+    """The cluster that a key store is to use."""
+
+    to: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class WaitInputs(Inputs):
+    """The state to wait for."""
+
+    state: str
 
 
 class KeyStores(Service):
-    """Makes plans for key stores."""
+    """Plans and runs changes of key stores."""
 
     def create(self, name: str, cluster: Cluster, access: AdminAccess, password: KmsPassword, ca: str) -> Plan:
         """Create a key store, and its user unless the password is typed.
@@ -75,19 +116,19 @@ class KeyStores(Service):
             raise Conflict(
                 f"key store {name} exists", f"it uses {taken[0].cluster_id}", store_command("show", taken[0])
             )
-        facts = self.use(StoreChecks).facts(cluster, access.host)
-        anchor, fits = self.use(StoreChecks).trust_anchor(cluster, ca)
+        facts = self._checks.facts(cluster, access.host)
+        anchor, fits = self._checks.trust_anchor(cluster, ca)
         typed = password is KmsPassword.ASK
         login = (preflight.user_can_log_in(facts, "leave out --ask-password"),) if typed else ()
         required = _waivable((*preflight.cluster_requirements(facts, 2), *login))
-        setting = () if typed else (self._set_password(access),)
-        access = replace(access, host=setting[0].inputs["host"]) if setting else access
-        planned = (*setting, steps.create_step(name, anchor, access, typed=typed))
+        setting = () if typed else (self._password_step(access),)
+        access = AdminAccess.of(setting[0].inputs) if setting else access
+        planned = (*setting, create_step(name, anchor, access, typed=typed))
         return self._plan(
             f"create key store {name}",
             cluster.cluster_id,
             planned,
-            (*self.use(StoreChecks).of_new_store(facts), *required, fits),
+            (*self._checks.of_new_store(facts), *required, fits),
         )
 
     def connect(self, store: KeyStore, host: str | None) -> Plan:
@@ -97,17 +138,17 @@ class KeyStores(Service):
             Conflict: it is connected, or it has failed, or its password was refused and has not been replaced.
         """
         has_state(store, DISCONNECTED, CONNECTING).check()
-        if steps.last_error(store, self.journal) == "INVALID_CREDENTIALS":
+        if last_error(store, self.journal) == "INVALID_CREDENTIALS":
             why = "the cluster refused the password that KMS has, and five attempts lock kmsuser"
             raise Conflict(f"cannot connect {store.name}", why, store_command("repair", store))
-        required = _waivable(self.use(StoreChecks).of_store(store, host, zones=1))
-        return self._plan(f"connect key store {store.name}", store.cluster_id, steps.connect_steps(store), required)
+        required = _waivable(self._checks.of_store(store, host, zones=1))
+        return self._plan(f"connect key store {store.name}", store.cluster_id, connect_steps(store), required)
 
     def disconnect(self, store: KeyStore) -> Plan:
         """Disconnect a key store; raises Conflict if it is disconnected."""
         has_state(store, CONNECTED, CONNECTING, FAILED, fix="hsmctl kms store list").check()
         title = f"disconnect key store {store.name}"
-        return self._plan(title, store.cluster_id, steps.disconnect_steps(store), (), self._no_outage(store))
+        return self._plan(title, store.cluster_id, disconnect_steps(store), (), self._no_outage(store))
 
     def repair(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None, to: Cluster | None) -> Plan:
         """Disconnect a key store, remove the cause of its failure or move it to a clone, and connect it again.
@@ -116,9 +157,9 @@ class KeyStores(Service):
             Conflict: there is nothing to repair, or its cluster cannot be used and no other is given.
             UsageError: the other cluster is its own.
         """
-        code = steps.last_error(store, self.journal)
+        code = last_error(store, self.journal)
         cluster = self._cluster_after_repair(store, code, to, asked=password is KmsPassword.NEW)
-        facts = self.use(StoreChecks).facts(cluster, access.host)
+        facts = self._checks.facts(cluster, access.host)
         login = preflight.user_can_log_in(facts, "leave out --ask-password")
         if password is None and (code in NEEDS_PASSWORD or not (login.holds or login.unknown)):
             password = KmsPassword.NEW
@@ -136,43 +177,80 @@ class KeyStores(Service):
         )
         empty = replace(empty, fix="hsmctl kms key delete KEY for each, then wait until KMS has deleted them")
         stays = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser stay"
-        plan = self._plan(f"delete key store {store.name}", None, (steps.delete_step(store),), (empty,))
+        plan = self._plan(f"delete key store {store.name}", None, (delete_step(store),), (empty,))
         return replace(plan, subject=store.store_id, warnings=(*plan.warnings, stays))
 
+    def runners(self) -> Mapping[str, Runner]:
+        """The runners for one operation. Only they hold the password that they set; this service lives longer."""
+        passwords: Passwords = {}
+        return {
+            ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses),
+            KmsAction.SET_KMS_USER: Runner(partial(self._set_password, passwords), repeat, uses=admin_uses),
+            KmsAction.CREATE_STORE: Runner(
+                partial(self._create, passwords), self._created, late=self.connection.grace_time, uses=_password_uses
+            ),
+            KmsAction.GIVE_PASSWORD: Runner(partial(self._give_password, passwords), repeat, uses=_password_uses),
+            KmsAction.MOVE_STORE: Runner(self._move, repeat),
+            KmsAction.CONNECT_STORE: Runner(
+                self._connect, lambda step, _: self._is(step, CONNECTING, CONNECTED, FAILED)
+            ),
+            KmsAction.DISCONNECT_STORE: Runner(
+                self._disconnect, lambda step, _: self._is(step, DISCONNECTING, DISCONNECTED)
+            ),
+            KmsAction.WAIT_STORE: Runner(self._wait),
+            KmsAction.DELETE_STORE: Runner(self._delete, self._deleted),
+        }
+
+    def read_state(self, before: Precondition, _: StepResults) -> Precondition:
+        """Check the state of a key store again."""
+        inputs = StateInputs.of(before.inputs)
+        return has_state(self._checks.find(inputs.store_id), *inputs.states)
+
+    @property
+    def _checks(self) -> StoreChecks:
+        return self.use(StoreChecks)
+
+    @property
+    def _changes(self) -> AwsStoreChanges:
+        return self.use(AwsStoreChanges)
+
     def _repair_steps(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None) -> Iterator[Step]:
-        setting = (self._set_password(access),) if password is KmsPassword.NEW else ()
-        access = replace(access, host=setting[0].inputs["host"]) if setting else access
+        setting = (self._password_step(access),) if password is KmsPassword.NEW else ()
+        access = AdminAccess.of(setting[0].inputs) if setting else access
         if store.state == CONNECTED and setting:
-            yield steps.login_step(access)
+            yield login_step(access)
         if store.state != DISCONNECTED:
-            yield from steps.disconnect_steps(store)
+            yield from disconnect_steps(store)
         if access.cluster_id != store.cluster_id:
-            yield steps.move_step(store, access.cluster_id)
+            yield move_step(store, access.cluster_id)
         yield from setting
         if password is not None:
-            yield steps.give_password_step(store, access, typed=password is KmsPassword.ASK)
-        yield from steps.connect_steps(store)
+            yield give_password_step(store, access, typed=password is KmsPassword.ASK)
+        yield from connect_steps(store)
 
     def _cluster_after_repair(self, store: KeyStore, code: str, to: Cluster | None, *, asked: bool) -> Cluster:
         has_state(store, FAILED, DISCONNECTED, *((CONNECTED,) if asked or to else ())).check()
         if to is not None and to.cluster_id == store.cluster_id:
             raise UsageError(f"--to-cluster {to.cluster_id}", "the key store already uses it", "leave the option out")
-        cluster = to or (None if code in NEEDS_CLUSTER else self.use(StoreChecks).cluster(store))
+        cluster = to or (None if code in NEEDS_CLUSTER else self._checks.cluster(store))
         if cluster is None:
-            unmet = self.use(StoreChecks).needs_other_cluster(
-                store, cause(code if code in NEEDS_CLUSTER else NEEDS_CLUSTER[0])
-            )
+            unmet = self._checks.needs_other_cluster(store, cause(code if code in NEEDS_CLUSTER else NEEDS_CLUSTER[0]))
             raise Conflict(unmet.refusal, unmet.why, unmet.fix)
         return cluster
 
-    def _set_password(self, access: AdminAccess) -> Step:
-        """The step that sets the password. If the client host cannot be asked, an unmet requirement says why."""
+    def _password_step(self, access: AdminAccess) -> Step:
+        """Create kmsuser where it is missing, and set a random password, which also unlocks it.
+
+        If the client host cannot be asked, an unmet requirement says why.
+        """
         try:
             ready = self.use(ChangePreconditions).preconditions(access, ChangeEffects(service=QuorumTopic.USER))
         except HsmctlError as error:
             fix = f"{error.hint}; or set the password yourself and add --ask-password"
             ready = (Precondition(what="a client host can change kmsuser", holds=False, why=str(error), fix=fix),)
-        return steps.set_password_step(replace(access, host=ready[0].inputs.get("host", access.host)), ready)
+        else:
+            access = replace(access, host=AdminAccess.of(ready[0].inputs).host)
+        return replace(access.step(KmsAction.SET_KMS_USER, _SET_PASSWORD), preconditions=ready)
 
     def _no_outage(self, store: KeyStore) -> tuple[Precondition, ...]:
         if store.state != CONNECTED:
@@ -184,7 +262,7 @@ class KeyStores(Service):
 
     def _can_move(self, store: KeyStore, to: Cluster) -> Iterator[Precondition]:
         """The new cluster is a clone of the old one, and its backup is younger than all keys, as far as both exist."""
-        if old := self.use(StoreChecks).cluster(store):
+        if old := self._checks.cluster(store):
             what, fix = f"{to.cluster_id} is a clone of {old.cluster_id}", f"hsmctl backup list {old.cluster_id}"
             yield Precondition(what=what, holds=preflight.same_history(old, to), fix=fix)
         backups = (each for each in self.plane.backups() if each.backup_id == to.source_backup_id)
@@ -208,6 +286,113 @@ class KeyStores(Service):
         plan = self.connection.plan("kms", title, None, planned, (*known, *safety), warnings=warnings)
         return replace(plan, cluster_id=cluster_id)
 
+    def _log_in(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield from self.use(Admins).act(step, None, lambda *_: None)
+        return {}
+
+    def _set_password(self, passwords: Passwords, step: Step, _: StepResults) -> Wait[StepResults]:
+        planned = AdminAccess.of(step.inputs)
+        cluster_id, host, role = planned.cluster_id, planned.host, Role.CRYPTO_USER
+        # A resumed operation comes here from a later step, which does not have these preconditions.
+        access = AdminAccess(cluster_id=cluster_id, host=host)
+        for precondition in self.use(ChangePreconditions).preconditions(access, ChangeEffects(user=KMS_USER)):
+            precondition.check()
+        with self.connection.console.open(cluster_id, host) as console:
+            user = next((user for user in console.users() if user.name == KMS_USER), None)
+        new = Secret("".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(32)))
+        if user is None or user.coverage != FULL:
+            yield from self._as_admin(
+                step, lambda session, approval: session.create_user(KMS_USER, role, new, approval)
+            )
+        if user is not None:
+            yield from self._as_admin(
+                step, lambda session, approval: session.change_password(KMS_USER, role, new, approval)
+            )
+        passwords[cluster_id] = new
+        return {}
+
+    def _as_admin(self, step: Step, act: Act) -> Wait[None]:
+        """Change kmsuser; approvers are shown this change, whichever step makes it."""
+        yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
+
+    def _password(self, passwords: Passwords, step: Step) -> Wait[Secret]:
+        if PasswordInputs.of(step.inputs).typed:
+            password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER))
+            check_kms_password(password.reveal())
+            return password
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
+        if cluster_id not in passwords:
+            yield "the password of the interrupted run was not stored; setting another one"
+            yield from self._set_password(passwords, step, {})
+        return passwords.pop(cluster_id)
+
+    def _create(self, passwords: Passwords, step: Step, _: StepResults) -> Wait[StepResults]:
+        new, cluster_id = NewStoreInputs.of(step.inputs), AdminAccess.of(step.inputs).cluster_id
+        password = yield from self._password(passwords, step)
+        return _new_store(new.name, self._changes.create(new.name, cluster_id, new.anchor, password))
+
+    def _created(self, step: Step, _: StepResults) -> StepResults | None:
+        wanted = NewStoreInputs.of(step.inputs).name, AdminAccess.of(step.inputs).cluster_id
+        found = (store for store in self.use(AwsKeyStores).all() if (store.name, store.cluster_id) == wanted)
+        return next((_new_store(store.name, store.store_id) for store in found), None)
+
+    def _give_password(self, passwords: Passwords, step: Step, _: StepResults) -> Wait[StepResults]:
+        self._changes.give_password(_store_id(step), (yield from self._password(passwords, step)))
+        self._record_error(step, "")
+        return {}
+
+    def _move(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield from ()
+        self._changes.move(_store_id(step), MoveInputs.of(step.inputs).to)
+        self._record_error(step, "")
+        return {}
+
+    def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield from ()
+        self._changes.connect(_store_id(step))
+        self._record_error(step, "")
+        return {}
+
+    def _disconnect(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield from ()
+        self._record_error(step, self._store(step).error)
+        self._changes.disconnect(_store_id(step))
+        return {}
+
+    def _wait(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Wait for a state; raises OperationFailed if the connection fails, because then a new plan is needed."""
+        ends = (CONNECTED, FAILED) if WaitInputs.of(step.inputs).state == CONNECTED else (DISCONNECTED,)
+        store = yield from until(
+            lambda: self._store(step),
+            lambda store: store.state in ends,
+            lambda store: f"{store.name} is {store.state}",
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LIMIT,
+        )
+        if store.state == FAILED:
+            raise OperationFailed(
+                f"KMS cannot connect {store.name}", cause(store.error), store_command("repair", store)
+            )
+        return {"state": store.state}
+
+    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        yield from ()
+        self._changes.delete(_store_id(step))
+        return {}
+
+    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
+        return None if any(store.store_id == _store_id(step) for store in self.use(AwsKeyStores).all()) else {}
+
+    def _is(self, step: Step, *states: str) -> StepResults | None:
+        return {} if self._store(step).state in states else None
+
+    def _store(self, step: Step) -> KeyStore:
+        return self._checks.find(_store_id(step))
+
+    def _record_error(self, step: Step, code: str) -> None:
+        self.journal.append(_ERROR_RECORD, {"store": _store_id(step), "code": code})
+
 
 def _waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
     """The requirements, which the operator can leave for KMS to judge."""
@@ -222,18 +407,6 @@ def _repair_warnings(code: str, to: Cluster | None) -> Iterator[str]:
         yield f"only keys that {to.cluster_id} holds will work; afterwards run: hsmctl kms key list --compare"
 
 
-_LIMIT = timedelta(minutes=30)
-"""How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
-_ERROR_RECORD = "key-store-error"
-_SET_PASSWORD = f"set a random password for {KMS_USER}; create the user where it is missing"
-_UPDATE, _DESCRIBE = "kms:UpdateCustomKeyStore", "kms:DescribeCustomKeyStores"
-
-
-def set_password_step(access: AdminAccess, ready: tuple[Precondition, ...]) -> Step:
-    """Create kmsuser where it is missing, and set a random password, which also unlocks it."""
-    return replace(access.step(KmsAction.SET_KMS_USER, _SET_PASSWORD), preconditions=ready)
-
-
 def login_step(access: AdminAccess) -> Step:
     """Log the admin in once, so that an outage does not begin with a password that turns out to be wrong."""
     return access.step(ClusterAction.PROVE_LOGIN, f"check that {access.admin} can log in", Effect.WAIT)
@@ -242,19 +415,20 @@ def login_step(access: AdminAccess) -> Step:
 def create_step(name: str, anchor: str, access: AdminAccess, *, typed: bool) -> Step:
     """Create the key store, with the password that is typed or was just set."""
     says = f"create key store {name} on {access.cluster_id}, disconnected"
-    step = access.step(KmsAction.CREATE_STORE, says, name=name, anchor=anchor, typed="yes" if typed else "")
+    inputs = NewStoreInputs(name=name, anchor=anchor), PasswordInputs(typed="yes" if typed else "")
+    step = access.step(KmsAction.CREATE_STORE, says, Effect.CHANGE, *inputs)
     return replace(step, permissions=("kms:CreateCustomKeyStore", "iam:CreateServiceLinkedRole"))
 
 
 def give_password_step(store: KeyStore, access: AdminAccess, *, typed: bool) -> Step:
     """Give KMS the password that is typed or was just set."""
-    says, inputs = f"give KMS the password of {KMS_USER}", {**access.inputs, "typed": "yes" if typed else ""}
-    return _step(KmsAction.GIVE_PASSWORD, says, store, _UPDATE, **inputs)
+    says, inputs = f"give KMS the password of {KMS_USER}", PasswordInputs(typed="yes" if typed else "")
+    return _step(KmsAction.GIVE_PASSWORD, says, store, _UPDATE, access, inputs)
 
 
 def move_step(store: KeyStore, cluster_id: str) -> Step:
     """Make the key store use another cluster."""
-    return _step(KmsAction.MOVE_STORE, f"make {store.name} use {cluster_id}", store, _UPDATE, to=cluster_id)
+    return _step(KmsAction.MOVE_STORE, f"make {store.name} use {cluster_id}", store, _UPDATE, MoveInputs(to=cluster_id))
 
 
 def connect_steps(store: KeyStore) -> tuple[Step, ...]:
@@ -289,155 +463,24 @@ def last_error(store: KeyStore, journal: Journal) -> str:
     return ["", *(str(record.get("code", "")) for record in own)][-1]
 
 
-def _step(action: str, says: str, store: KeyStore, permission: str, **inputs: str) -> Step:
-    return Step(action=action, says=says, inputs={"store_id": store.store_id, **inputs}, permissions=(permission,))
+def _step(action: str, says: str, store: KeyStore, permission: str, *own: Inputs) -> Step:
+    inputs = {
+        name: text for each in (StoreInputs(store_id=store.store_id), *own) for name, text in each.stored().items()
+    }
+    return Step(action=action, says=says, inputs=inputs, permissions=(permission,))
+
+
+def _store_id(step: Step) -> str:
+    return StoreInputs.of(step.inputs).store_id
 
 
 def _password_uses(step: Step, found: StepResults) -> Uses:
     """A resumed step sets the password again, unless it is typed."""
-    return Uses() if step.inputs["typed"] else admin_uses(step, found)
+    return Uses() if PasswordInputs.of(step.inputs).typed else admin_uses(step, found)
 
 
 def _wait_step(store: KeyStore, state: str, says: str) -> Step:
-    return replace(_step(KmsAction.WAIT_STORE, says, store, _DESCRIBE, state=state), effect=Effect.WAIT)
-
-
-class StoreRunners(Service):
-    """Runs the steps of one operation."""
-
-    def __init__(self, connection: Connection) -> None:
-        super().__init__(connection)
-        self._passwords: dict[str, Secret] = {}
-
-    def runners(self) -> Mapping[str, Runner]:
-        """The runner of each action."""
-        return {
-            ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses),
-            KmsAction.SET_KMS_USER: Runner(self._set_password, repeat, uses=admin_uses),
-            KmsAction.CREATE_STORE: Runner(
-                self._create, self._created, late=self.connection.grace_time, uses=_password_uses
-            ),
-            KmsAction.GIVE_PASSWORD: Runner(self._give_password, repeat, uses=_password_uses),
-            KmsAction.MOVE_STORE: Runner(self._move, repeat),
-            KmsAction.CONNECT_STORE: Runner(
-                self._connect, lambda step, _: self._is(step, CONNECTING, CONNECTED, FAILED)
-            ),
-            KmsAction.DISCONNECT_STORE: Runner(
-                self._disconnect, lambda step, _: self._is(step, DISCONNECTING, DISCONNECTED)
-            ),
-            KmsAction.WAIT_STORE: Runner(self._wait),
-            KmsAction.DELETE_STORE: Runner(self._delete, self._deleted),
-        }
-
-    def read_state(self, before: Precondition, _: StepResults) -> Precondition:
-        """Check the state of a key store again."""
-        return has_state(self.use(StoreChecks).find(before.inputs["store_id"]), *before.inputs["states"].split())
-
-    def _log_in(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield from self.use(Admins).act(step, None, lambda *_: None)
-        return {}
-
-    def _set_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        cluster_id, host, role = step.inputs["cluster_id"], step.inputs["host"], Role.CRYPTO_USER
-        # A resumed operation comes here from a later step, which does not have these preconditions.
-        access = AdminAccess(cluster_id=cluster_id, host=host)
-        for precondition in self.use(ChangePreconditions).preconditions(access, ChangeEffects(user=KMS_USER)):
-            precondition.check()
-        with self.connection.console.open(cluster_id, host) as console:
-            user = next((user for user in console.users() if user.name == KMS_USER), None)
-        new = Secret("".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(32)))
-        if user is None or user.coverage != FULL:
-            yield from self._as_admin(
-                step, lambda session, approval: session.create_user(KMS_USER, role, new, approval)
-            )
-        if user is not None:
-            yield from self._as_admin(
-                step, lambda session, approval: session.change_password(KMS_USER, role, new, approval)
-            )
-        self._passwords[cluster_id] = new
-        return {}
-
-    def _as_admin(self, step: Step, act: Act) -> Wait[None]:
-        """Change kmsuser; approvers are shown this change, whichever step makes it."""
-        yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
-
-    def _password(self, step: Step) -> Wait[Secret]:
-        if step.inputs["typed"]:
-            password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER))
-            check_kms_password(password.reveal())
-            return password
-        if step.inputs["cluster_id"] not in self._passwords:
-            yield "the password of the interrupted run was not stored; setting another one"
-            yield from self._set_password(step, {})
-        return self._passwords.pop(step.inputs["cluster_id"])
-
-    def _create(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        name, password = step.inputs["name"], (yield from self._password(step))
-        return _new_store(
-            name, self.use(AwsStoreChanges).create(name, step.inputs["cluster_id"], step.inputs["anchor"], password)
-        )
-
-    def _created(self, step: Step, _: StepResults) -> StepResults | None:
-        wanted = step.inputs["name"], step.inputs["cluster_id"]
-        found = (store for store in self.use(AwsKeyStores).all() if (store.name, store.cluster_id) == wanted)
-        return next((_new_store(store.name, store.store_id) for store in found), None)
-
-    def _give_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        self.use(AwsStoreChanges).give_password(step.inputs["store_id"], (yield from self._password(step)))
-        self._record_error(step, "")
-        return {}
-
-    def _move(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield from ()
-        self.use(AwsStoreChanges).move(step.inputs["store_id"], step.inputs["to"])
-        self._record_error(step, "")
-        return {}
-
-    def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield from ()
-        self.use(AwsStoreChanges).connect(step.inputs["store_id"])
-        self._record_error(step, "")
-        return {}
-
-    def _disconnect(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield from ()
-        self._record_error(step, self._store(step).error)
-        self.use(AwsStoreChanges).disconnect(step.inputs["store_id"])
-        return {}
-
-    def _wait(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Wait for a state; raises OperationFailed if the connection fails, because then a new plan is needed."""
-        ends = (CONNECTED, FAILED) if step.inputs["state"] == CONNECTED else (DISCONNECTED,)
-        store = yield from until(
-            lambda: self._store(step),
-            lambda store: store.state in ends,
-            lambda store: f"{store.name} is {store.state}",
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_LIMIT,
-        )
-        if store.state == FAILED:
-            raise OperationFailed(
-                f"KMS cannot connect {store.name}", cause(store.error), store_command("repair", store)
-            )
-        return {"state": store.state}
-
-    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield from ()
-        self.use(AwsStoreChanges).delete(step.inputs["store_id"])
-        return {}
-
-    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
-        return None if any(store.store_id == step.inputs["store_id"] for store in self.use(AwsKeyStores).all()) else {}
-
-    def _is(self, step: Step, *states: str) -> StepResults | None:
-        return {} if self._store(step).state in states else None
-
-    def _store(self, step: Step) -> KeyStore:
-        return self.use(StoreChecks).find(step.inputs["store_id"])
-
-    def _record_error(self, step: Step, code: str) -> None:
-        self.journal.append(_ERROR_RECORD, {"store": step.inputs["store_id"], "code": code})
+    return replace(_step(KmsAction.WAIT_STORE, says, store, _DESCRIBE, WaitInputs(state=state)), effect=Effect.WAIT)
 
 
 def repeat(_: Step, __: StepResults) -> None:

@@ -8,10 +8,14 @@ from support.initialization import certificates
 from support.kms.kms_world import KNOWN_PASSWORD
 from support.world import CLUSTER, HSMS, NOW
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.base.errors import Unreachable
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
+from hsmctl.host.approval import AdminAccess
+from hsmctl.kms.rules.store import KmsPassword
+from hsmctl.kms.stores import KeyStores
 
 CLONE = "cluster-b3c4d5e6f7g"
 INTERNET = {"Associations": [{"Main": True}], "Routes": [{"GatewayId": "igw-1"}]}
@@ -159,6 +163,18 @@ def test_an_interrupted_creation_is_resumed(lost, world):
     world.run("kms store create orders", 3)
     world.resume()
     assert world.data("kms store connect")["found"]["state"] == "connected"
+
+
+@pytest.mark.parametrize("same", [True, False])
+def test_the_password_of_kmsuser_is_known_only_to_the_operation_that_set_it(same, world):
+    connection = world.hsmctl()  # the UI has one for all its operations
+    access = AdminAccess(cluster_id=CLUSTER)
+    setting, creation = connection.use(KeyStores).create("orders", world.cluster, access, KmsPassword.NEW, "").steps
+    first = playbook_of(connection, "kms")
+    list(first.runners[setting.action].run(setting, {}))
+    second = first if same else playbook_of(connection, "kms")
+    said = list(second.runners[creation.action].run(creation, {}))
+    assert any("setting another one" in line for line in said) is not same
 
 
 def test_a_resumed_repair_leaves_the_user_alone_if_somebody_has_connected_the_key_store(world):

@@ -10,7 +10,7 @@ import click
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.findings import FindingLevel as Worth
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import counted, shell_word
@@ -19,11 +19,16 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, Check, Level, Page, View, list_view
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.sync.commands.last_check import exchange_findings
 
-_MARKS = {"ok": Mark.REPORTED, "warn": Mark.ATTENTION, "bad": Mark.BAD, "unknown": Mark.UNREADABLE}
+_cluster_option = click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
+)
+_ca_option = click.option(
+    "--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,9 +79,7 @@ def list_clients(session: Session) -> int:
     "check", "hsmctl --lab client check", "hsmctl -c prod client check app1 app2 --timeout 30s -o nagios", checks=True
 )
 @click.argument("hosts", type=Completed("client"), nargs=-1)
-@click.option(
-    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
-)
+@_cluster_option
 @timeout_option("20s")
 def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadline: float) -> int:
     """Check the CloudHSM client on client hosts: addresses, CA, availability check, retry mode, file modes.
@@ -92,7 +95,9 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     names = hosts or connection.clients.names()
     for name, outcome in connection.use(ClientSetups).check(found, names, seconds=max(1.0, deadline - session.age())):
         if not isinstance(outcome, Failed):
-            seen[f"client {name}"] = [f"client {name}: {one.says}" for one in outcome.value if one.level is Worth.BAD]
+            seen[f"client {name}"] = [
+                f"client {name}: {one.says}" for one in outcome.value if one.level is FindingLevel.BAD
+            ]
         rows += [_silent(name, outcome)] if isinstance(outcome, Failed) else map(_row, outcome.value)
     ordered = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(
@@ -113,9 +118,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
 @click.argument("host", type=Completed("client"))
 @click.option("--client-cert", metavar="PATH", help="Client certificate: a path on that host.")
 @click.option("--client-key", metavar="PATH", help="Its private key, without a passphrase: a path on that host.")
-@click.option(
-    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
-)
+@_cluster_option
 @changes
 def configure(
     session: Session,
@@ -141,10 +144,8 @@ def configure(
 
 @verb("fix", "hsmctl -c prod client fix app1 --dry-run", "hsmctl -c prod client fix app1 --ca customerCA.crt")
 @click.argument("host", type=Completed("client"))
-@click.option("--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context.")
-@click.option(
-    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
-)
+@_ca_option
+@_cluster_option
 @changes
 def fix(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
     """Fix what `client check` reports on a host: addresses, CA file, retry mode, file modes.
@@ -161,10 +162,8 @@ def fix(session: Session, host: str, ca: str, cluster: str | None, options: Chan
     "install-ca", "hsmctl -c prod client install-ca app1", "hsmctl -c prod client install-ca app1 --ca customerCA.crt"
 )
 @click.argument("host", type=Completed("client"))
-@click.option("--ca", metavar="FILE", default="", help="Customer CA file. Default: customer_ca of the context.")
-@click.option(
-    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
-)
+@_ca_option
+@_cluster_option
 @changes
 def install_ca(session: Session, host: str, ca: str, cluster: str | None, options: ChangeOptions) -> int:
     """Install the customer CA on a host, at the path that its client configuration names.
@@ -224,30 +223,18 @@ def _silent(name: str, failed: Failed) -> FindingRow:
 
 
 def _code(found: ClientCheck) -> ExitCode:
-    if any(row.level == Worth.BAD for row in found.findings):
+    if any(row.level == FindingLevel.BAD for row in found.findings):
         return ExitCode.NO
     if found.unreachable:
         return ExitCode.UNKNOWN if found.unreachable == found.hosts else ExitCode.PARTIAL
     return ExitCode.OK
 
 
-def _list_lines(hosts: tuple[ClientHostRow, ...], page: Page) -> list[str]:
-    columns: tuple[Column[ClientHostRow], ...] = (
-        Column(title="CLIENT", cell=lambda row: row.name),
-        Column(title="HOST", cell=lambda row: row.host or ("this machine" if row.name == "local" else "–")),
-        Column(title="USER", cell=lambda row: row.user or ""),
-        Column(title="SOURCE", cell=lambda row: row.source or ""),
-        Column(title="CLI", cell=lambda row: row.cli or "", wide=True),
-        Column(title="CONFIGURATION", cell=lambda row: row.config_folder or "", wide=True),
-    )
-    return table(columns, hosts, wide=page.wide, width=page.width)
-
-
 def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
     yield _says(found)
-    shown = [row for row in found.findings if page.wide or row.level != Worth.OK]
+    shown = [row for row in found.findings if page.wide or row.level != FindingLevel.OK]
     columns: tuple[Column[FindingRow], ...] = (
-        Column(title="", cell=lambda row: _MARKS[row.level].glyph),
+        Column(title="", cell=lambda row: FindingLevel(row.level).mark.glyph),
         Column(title="CLIENT", cell=lambda row: row.host),
         Column(title="COMPONENT", cell=lambda row: row.component),
         Column(title="WHAT", cell=lambda row: row.what),
@@ -257,22 +244,22 @@ def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
         yield from table(columns, shown, wide=page.wide, width=page.width)
     yield from dict.fromkeys(f"fix: {row.fix}" for row in shown if row.fix)
     yield from dict.fromkeys(
-        f"fix all: hsmctl client fix {shell_word(row.host)}" for row in shown if row.fix in _mended(row.host)
+        f"fix all: hsmctl client fix {shell_word(row.host)}" for row in shown if row.fix in _covered_by_fix(row.host)
     )
     yield "not asked: whether the HSMs answer; hsmctl net probe asks"
     if found.sync_check:
         yield found.sync_check
 
 
-def _mended(host: str) -> tuple[str, ...]:
+def _covered_by_fix(host: str) -> tuple[str, ...]:
     """The commands that `client fix` replaces."""
     return f"hsmctl client configure {shell_word(host)}", f"hsmctl client install-ca {shell_word(host)}"
 
 
 def _says(found: ClientCheck) -> str:
     """The verdict in a sentence."""
-    bad = sum(row.level == Worth.BAD for row in found.findings)
-    warn = sum(row.level == Worth.WARN for row in found.findings)
+    bad = sum(row.level == FindingLevel.BAD for row in found.findings)
+    warn = sum(row.level == FindingLevel.WARN for row in found.findings)
     if bad or warn:
         sign = Mark.BAD if bad else Mark.ATTENTION
         return f"{sign.glyph} {counted(bad, 'error')}, {counted(warn, 'warning')} on {counted(found.hosts, 'client')}"
@@ -287,7 +274,7 @@ def _verdict(found: ClientCheck) -> Check:
         Case(
             labels={"client": row.host, "component": row.component, "what": row.what},
             level=levels[row.level],
-            says="" if row.level == Worth.OK else row.says,
+            says="" if row.level == FindingLevel.OK else row.says,
         )
         for row in found.findings
     ]
@@ -301,12 +288,18 @@ def _verdict(found: ClientCheck) -> Check:
     )
 
 
-LIST: View[tuple[ClientHostRow, ...]] = View(
-    schema="client.list@1",
-    document=tuple[ClientHostRow, ...],
-    lines=_list_lines,
-    names=lambda hosts: [row.name for row in hosts],
-    items=lambda hosts: hosts,
+LIST = list_view(
+    "client.list@1",
+    ClientHostRow,
+    (
+        Column(title="CLIENT", cell=lambda row: row.name),
+        Column(title="HOST", cell=lambda row: row.host or ("this machine" if row.name == "local" else "–")),
+        Column(title="USER", cell=lambda row: row.user or ""),
+        Column(title="SOURCE", cell=lambda row: row.source or ""),
+        Column(title="CLI", cell=lambda row: row.cli or "", wide=True),
+        Column(title="CONFIGURATION", cell=lambda row: row.config_folder or "", wide=True),
+    ),
+    lambda row: row.name,
     nothing="no client hosts; add [[context.NAME.clients]] to the configuration",
 )
 CHECK: View[ClientCheck] = View(

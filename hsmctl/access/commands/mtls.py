@@ -8,6 +8,7 @@ from datetime import datetime
 
 import click
 
+from hsmctl.access.commands.quorum import client_option
 from hsmctl.access.mtls import MutualTls
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
@@ -16,7 +17,7 @@ from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -63,9 +64,7 @@ class MtlsStatus:
 
 @verb("status", "hsmctl --lab mtls status", "hsmctl -c prod mtls status cluster-a2b3c4d5e6f -o json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
-)
+@client_option
 @time_limited("3m")
 def status(session: Session, cluster: str | None, client: str | None) -> int:
     """Show the trust anchors with coverage and expiry, and which client hosts present a certificate.

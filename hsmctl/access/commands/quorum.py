@@ -21,12 +21,15 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import Page, View, list_view
 from hsmctl.host.rules.quorum import ApprovalBundle, QuorumToken, QuorumTopic, approvers, largest
 from hsmctl.host.rules.user import HsmUser, check_name
 from hsmctl.token.rules.pkcs11_uri import SCHEME
 
 KEY = "Private RSA-2048 key: a PEM file, or the pkcs11: URI of a key on a token of the context."
+client_option = click.option(
+    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+)
 _SERVICES = click.Choice(list(map(str, QuorumTopic)))
 
 
@@ -90,9 +93,7 @@ class SignedBundle:
 
 @verb("status", "hsmctl --lab quorum status", "hsmctl -c prod quorum status cluster-a2b3c4d5e6f -o json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
-)
+@client_option
 @time_limited("60s")
 def status(session: Session, cluster: str | None, client: str | None) -> int:
     """Show the approvals needed for each service, the approvers and the open tokens, without a login.
@@ -152,11 +153,7 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
 @passphrase_file_option
 def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) -> int:
     """Approve the request in a bundle by signing it. This works off-line; the request is printed first."""
-    signing = (
-        session.connection.use(ApprovalSigner)
-        if key.startswith(SCHEME)
-        else session.without_context.use(ApprovalSigner)
-    )
+    signing = (session.connection if key.startswith(SCHEME) else session.without_context).use(ApprovalSigner)
     asked = signing.read(bundle)
     session.out.say(f"request of {asked.asked_by} on {asked.cluster_id}: {asked.says}")
     return session.show_local(SIGN, _signed(signing.sign(bundle, user, key, replaced=replaced)))
@@ -164,9 +161,7 @@ def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) 
 
 @verb("token", "hsmctl -c prod quorum token", "hsmctl -c prod user create bob --role admin --bundle approve-bob.json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
-)
+@client_option
 @time_limited("60s")
 def list_tokens(session: Session, cluster: str | None, client: str | None) -> int:
     """List the open tokens, if the client host shows them without a login.
@@ -293,12 +288,11 @@ STATUS: View[QuorumStatus] = View(
     names=lambda found: [row.name for row in found.admins if row.approves],
     items=lambda found: found.admins,
 )
-TOKENS: View[tuple[QuorumTokenRow, ...]] = View(
-    schema="quorum.token@1",
-    document=tuple[QuorumTokenRow, ...],
-    lines=lambda found, page: table(_TOKENS, found, wide=page.wide, width=page.width),
-    names=lambda found: [f"{row.user}/{row.service}" for row in found],
-    items=lambda found: found,
+TOKENS = list_view(
+    "quorum.token@1",
+    QuorumTokenRow,
+    _TOKENS,
+    lambda row: f"{row.user}/{row.service}",
     nothing="no open tokens; a command that needs approval creates its own: --bundle FILE",
 )
 SIGN: View[SignedBundle] = View(

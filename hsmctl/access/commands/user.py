@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 import click
 
-from hsmctl.access.commands.quorum import KEY
+from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.user import UserAccounts, Users
-from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.sync.commands.last_check import exchange_findings
@@ -65,9 +62,7 @@ class UserList:
 
 @verb("list", "hsmctl --lab user list", "hsmctl -c prod user list cluster-a2b3c4d5e6f --client app1 -o json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
-)
+@client_option
 @time_limited("60s")
 def list_users(session: Session, cluster: str | None, client: str | None) -> int:
     """List the users of a cluster with role, lock, MFA, quorum registration and coverage. No login is needed.
@@ -101,9 +96,7 @@ def create_user(session: Session, name: str, role: str, reach: AdminOptions, opt
     Refused while the client host is not connected to every HSM, or while an HSM is being added or removed: that HSM
     would never get the user.
     """
-    return _carried(
-        session, options, reach, lambda cluster, access: _users(session).plan_create(cluster, access, name, Role(role))
-    )
+    return run_change(session, options, lambda: _users(session).plan_create(*reach.found(session), name, Role(role)))
 
 
 @verb("delete", "hsmctl -c prod user delete bob --confirm d5e6f7")
@@ -112,7 +105,7 @@ def create_user(session: Session, name: str, role: str, reach: AdminOptions, opt
 @changes
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Delete a user from every HSM. A user who owns keys cannot be deleted."""
-    return _carried(session, options, reach, lambda cluster, access: _users(session).plan_delete(cluster, access, name))
+    return run_change(session, options, lambda: _users(session).plan_delete(*reach.found(session), name))
 
 
 @verb("change-password", "hsmctl -c prod user change-password alice")
@@ -121,9 +114,7 @@ def delete_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @changes
 def change_password(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set a user's password on every HSM. An approver must register again afterwards."""
-    return _carried(
-        session, options, reach, lambda cluster, access: _users(session).plan_password(cluster, access, name)
-    )
+    return run_change(session, options, lambda: _users(session).plan_password(*reach.found(session), name))
 
 
 @verb("unlock", "hsmctl -c prod user unlock alice")
@@ -132,7 +123,7 @@ def change_password(session: Session, name: str, reach: AdminOptions, options: C
 @changes
 def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Unlock a user by setting a password. It may be the old one."""
-    return _carried(session, options, reach, lambda cluster, access: _users(session).plan_unlock(cluster, access, name))
+    return run_change(session, options, lambda: _users(session).plan_unlock(*reach.found(session), name))
 
 
 @verb("repair", "hsmctl -c prod user repair alice --dry-run", "hsmctl -c prod user repair alice --role crypto-user")
@@ -143,9 +134,7 @@ def unlock_user(session: Session, name: str, reach: AdminOptions, options: Chang
 def repair_user(session: Session, name: str, role: str | None, reach: AdminOptions, options: ChangeOptions) -> int:
     """Repair a user who is missing, locked or different on some HSMs. CloudHSM does not do this by itself."""
     wanted = Role(role) if role else None
-    return _carried(
-        session, options, reach, lambda cluster, access: _users(session).plan_repair(cluster, access, name, wanted)
-    )
+    return run_change(session, options, lambda: _users(session).plan_repair(*reach.found(session), name, wanted))
 
 
 @verb("replicate", "hsmctl -c prod user replicate alice", "hsmctl -c prod user replicate alice --bundle approve.json")
@@ -157,9 +146,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 
     Enter the user's current password: another one would give the same user name two passwords.
     """
-    return _carried(
-        session, options, reach, lambda cluster, access: _users(session).plan_replicate(cluster, access, name)
-    )
+    return run_change(session, options, lambda: _users(session).plan_replicate(*reach.found(session), name))
 
 
 @verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem")
@@ -169,9 +156,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 @changes
 def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Enable MFA for a user. The key signs one token for each HSM, now and at every login."""
-    return _carried(
-        session, options, reach, lambda cluster, access: _users(session).plan_enrol(cluster, access, name, key)
-    )
+    return run_change(session, options, lambda: _users(session).plan_enrol(*reach.found(session), name, key))
 
 
 @verb("remove", "hsmctl -c prod user mfa remove alice")
@@ -180,9 +165,7 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: C
 @changes
 def disenrol(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Disable MFA for a user. This sets a new password and ends the user's registration as an approver."""
-    return _carried(
-        session, options, reach, lambda cluster, access: _users(session).plan_disenrol(cluster, access, name)
-    )
+    return run_change(session, options, lambda: _users(session).plan_disenrol(*reach.found(session), name))
 
 
 noun = Noun(
@@ -195,13 +178,6 @@ noun = Noun(
 
 def _users(session: Session) -> UserAccounts:
     return session.connection.use(UserAccounts)
-
-
-def _carried(
-    session: Session, options: ChangeOptions, reach: AdminOptions, make: Callable[[Cluster, AdminAccess], Plan]
-) -> int:
-    """Plan a change, run it and return the exit code."""
-    return run_change(session, options, lambda: make(*reach.found(session)))
 
 
 def document(found: Users) -> UserList:

@@ -29,18 +29,15 @@ BITS = 2048
 _NEW_KEY = f"openssl genrsa -out NEW_FILE {BITS}"
 
 
-class FileSigningKeys:
-    """Loads keys from PEM files."""
-
-    def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
-        """Load the key of a PEM file."""
-        key = _loaded(place, _private(Path(place)), passphrase)
-        if for_hsm and not (isinstance(key, rsa.RSAPrivateKey) and key.key_size == BITS):
-            raise UsageError(place, f"CloudHSM accepts only RSA keys of {BITS} bits", _NEW_KEY)
-        if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
-            raise UsageError(place, "not an RSA or EC key", _NEW_KEY)
-        public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-        return SigningKey(public.decode(), partial(_signature, key))
+def open_key_file(place: str, passphrase: Callable[[], Secret], *, for_hsm: bool) -> SigningKey:
+    """Load the key of a PEM file. `passphrase` is called only if the file is encrypted."""
+    key = _loaded(place, _private(Path(place)), passphrase)
+    if for_hsm and not (isinstance(key, rsa.RSAPrivateKey) and key.key_size == BITS):
+        raise UsageError(place, f"CloudHSM accepts only RSA keys of {BITS} bits", _NEW_KEY)
+    if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
+        raise UsageError(place, "not an RSA or EC key", _NEW_KEY)
+    public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    return SigningKey(public.decode(), partial(_signature, key))
 
 
 def _private(path: Path) -> bytes:

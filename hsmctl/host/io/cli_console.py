@@ -3,6 +3,9 @@
 One session serves all commands without a login and stays open, because every new process connects to every HSM again.
 Each login has its own session. The password is sent at the prompt: cloudhsm-cli also accepts environment variables, but
 root and other processes of the same user can read those. Before every login `user list` is read.
+
+SDK 5 addresses clusters and never a single HSM, so every answer covers the HSMs that the host is connected to. A change
+that ends in Unreachable may have happened; check before repeating it.
 """
 
 from __future__ import annotations

@@ -100,7 +100,7 @@ def show(session: Session, store: str | None, client: str | None) -> int:
     rows = tuple(map(_requirement, checks.of_store(found, client)))
     code = ExitCode.NO if found.state == FAILED else _code(rows)
     return session.show(
-        SHOW, KeyStoreShown(store=_row(found), requirements=rows), region=checks.plane.region, code=code
+        SHOW, KeyStoreShown(store=_row(found), requirements=rows), region=session.connection.account.region, code=code
     )
 
 

@@ -33,7 +33,7 @@ _WRAPPING_KEY = "RSA_4096"
 
 
 class AwsKmsKeys(Service):
-    """Implements KmsKeys; `reading` and `changing` return clients, of which the second sends a request only once."""
+    """The KMS keys of the account; each change is sent only once."""
 
     def ids(self) -> Sequence[str]:
         """The ids of all keys."""

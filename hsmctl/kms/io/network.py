@@ -12,7 +12,7 @@ from hsmctl.net.rules.security_group import SecurityGroup
 
 
 class AwsStoreNetwork(Service):
-    """Implements StoreNetwork; `client` returns a client of EC2."""
+    """The network of a cluster, as KMS needs it."""
 
     def public_subnets(self, cluster: Cluster) -> Collection[str]:
         """The subnets with a route to an internet gateway; a subnet without a table of its own has the main one."""

@@ -8,7 +8,7 @@ from hsmctl.connection import Service
 
 
 class AwsStoreChanges(Service):
-    """Implements StoreChanges; `client` returns a client that sends a change only once."""
+    """Each change is sent only once."""
 
     def create(self, name: str, cluster_id: str, trust_anchor: str, password: Secret) -> str:
         """Create a disconnected key store; returns its id."""

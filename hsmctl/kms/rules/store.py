@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 
 CONNECTED, CONNECTING, FAILED = "connected", "connecting", "failed"
@@ -28,6 +30,20 @@ class KmsPassword(StrEnum):
     """An admin sets a random one, which only KMS gets."""
     ASK = "ask"
     """The operator types the current one."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoreInputs(Inputs):
+    """The key store that a step or a precondition is about."""
+
+    store_id: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class StateInputs(StoreInputs):
+    """The states that a key store may have."""
+
+    states: tuple[str, ...]
 
 
 def store_mark(state: str) -> Mark:
@@ -60,7 +76,7 @@ def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:
         holds=store.state in states,
         why=cause(store.error),
         fix=fix or next_command(store) or store_command("show", store),
-        inputs={"store_id": store.store_id, "states": " ".join(states)},
+        inputs=StateInputs(store_id=store.store_id, states=states).stored(),
     )
 
 

@@ -1,0 +1,111 @@
+"""Changes that an admin makes through a client host: their plans, the login, and the approvals in its session."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import TYPE_CHECKING, ClassVar
+
+from hsmctl.access.approvals import ApprovalRequest, Approvals
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.secret import Prompt, PromptKind
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess, Approval, SigningKey
+from hsmctl.host.rules.quorum import QuorumTopic
+from hsmctl.host.rules.user import Role
+from hsmctl.token.login import Login
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
+
+Act = Callable[["CliSession", Approval | None], None]
+
+
+class Admins(Service):
+    """Logs admins in for the steps of plans. Passwords are asked for and never stored."""
+
+    def act(self, step: Step, service: QuorumTopic | None, act: Act) -> Generator[str, None, None]:
+        """Run `act` as the step's admin; yields progress messages. Without a service no approval is needed.
+
+        Raises:
+            Denied: the login is refused, or approvals are needed and no bundle file is given.
+            Unreachable: no answer or no approval in time. An interrupted change may have happened.
+        """
+        access = AdminAccess.of(step.inputs)
+        login, factor = self._credentials(access)
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            yield f"logging in as {login.user} on {console.host}"
+            with console.login(login, Role.ADMIN, factor) as session:
+                approval = None
+                if service is not None:
+                    request = ApprovalRequest(
+                        cluster_id=access.cluster_id,
+                        service=service,
+                        says=step.says,
+                        asked_by=access.admin,
+                        path=access.bundle,
+                    )
+                    approval = yield from self.use(Approvals).collect(console, session, request)
+                act(session, approval)
+
+    @contextmanager
+    def logged_in(self, access: AdminAccess) -> Iterator[tuple[CliConsole, CliSession]]:
+        """A session of the admin for reading; raises Denied if the login is refused."""
+        login, factor = self._credentials(access)
+        with (
+            self.connection.console.open(access.cluster_id, access.host) as console,
+            console.login(login, Role.ADMIN, factor) as session,
+        ):
+            yield console, session
+
+    def signing_key(self, place: str) -> SigningKey:
+        """Open a key for MFA or approvals; its passphrase is asked for if it has one."""
+        from hsmctl.access.signing_keys import SigningKeyOpener  # loads cryptography
+
+        prompt = Prompt(PromptKind.PASSPHRASE, place)
+        return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt))
+
+    def _credentials(self, access: AdminAccess) -> tuple[Login, SigningKey | None]:
+        login = Login(access.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin)))
+        return login, self.signing_key(access.admin_key) if access.admin_key else None
+
+
+class AdminPlans(Service):
+    """Makes plans, and opens the client host of their steps."""
+
+    noun: ClassVar[str]
+    """The command noun whose playbook runs the plans."""
+
+    @property
+    def _preconditions(self) -> ChangePreconditions:
+        return self.use(ChangePreconditions)
+
+    def _plan(
+        self,
+        cluster: Cluster,
+        access: AdminAccess,
+        title: str,
+        steps: tuple[Step, ...],
+        effects: ChangeEffects,
+        warnings: tuple[str, ...] = (),
+    ) -> Plan:
+        """A plan with the preconditions that its effects need."""
+        return Plan(
+            title=title,
+            region=cluster.region,
+            account=self.account.caller().account,
+            made_at=self.clock.now(),
+            cluster_id=cluster.cluster_id,
+            steps=steps,
+            preconditions=self._preconditions.preconditions(access, effects),
+            noun=self.noun,
+            warnings=warnings,
+        )
+
+    def _opened(self, step: Step) -> AbstractContextManager[CliConsole]:
+        """Open cloudhsm-cli on the client host of a step."""
+        access = AdminAccess.of(step.inputs)
+        return self.connection.console.open(access.cluster_id, access.host)
