@@ -17,6 +17,7 @@ from hsmctl.cluster.rules.backup import (
     CAN_BE_DELETED,
     BackupAction,
     BackupAge,
+    BackupInputs,
     can_be_deleted,
     check_accounts,
     checked,
@@ -35,7 +36,24 @@ class BackupDetails:
 
     backup: Backup
     shared_with: tuple[str, ...]
-    spare: Precondition
+    deletable: Precondition
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Copy(BackupInputs):
+    region: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Retention(BackupInputs):
+    for_ever: str
+    """`true` or `false`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Sharing(BackupInputs):
+    arn: str
+    accounts: tuple[str, ...]
 
 
 class Backups(Service):
@@ -61,7 +79,7 @@ class Backups(Service):
         """The backup with its sharing and whether it can be deleted."""
         backup = self.show(backup_id)
         accounts = shared_with(self.use(AwsBackups).policy(backup.arn)) if backup.arn else ()
-        return BackupDetails(backup=backup, shared_with=accounts, spare=self._spare(backup))
+        return BackupDetails(backup=backup, shared_with=accounts, deletable=self._deletable(backup))
 
     def check(self, clusters: Sequence[Cluster], most: timedelta) -> tuple[BackupAge, ...]:
         """Compare the age of each cluster's newest READY backup with the maximum `most`."""
@@ -76,7 +94,7 @@ class Backups(Service):
         """
         if region == self.plane.region:
             raise UsageError(f"copy to {region}", "the backup is already in this region", "choose another region")
-        inputs = {"backup": backup.backup_id, "region": region}
+        inputs = _Copy(backup=backup.backup_id, region=region).stored()
         steps = (
             Step(
                 action=BackupAction.COPY_BACKUP,
@@ -97,10 +115,10 @@ class Backups(Service):
 
     def plan_delete(self, backup: Backup) -> Plan:
         """Delete the backup; it can be restored for 7 days."""
-        step = _one(
+        step = _step(
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
-        step = replace(step, preconditions=(self._spare(backup),))
+        step = replace(step, preconditions=(self._deletable(backup),))
         return self._plan(
             f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=("it can be restored for 7 days",)
         )
@@ -114,7 +132,7 @@ class Backups(Service):
             why=f"it is {backup.state}",
             fix="hsmctl backup list",
         )
-        step = _one(BackupAction.RESTORE_BACKUP, f"restore {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
+        step = _step(BackupAction.RESTORE_BACKUP, f"restore {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
         warnings = (
             "if the retention policy deleted it, it will be deleted again: run hsmctl backup retain afterwards",
         )
@@ -125,8 +143,8 @@ class Backups(Service):
         what = "retain" if for_ever else "release"
         words = "forever" if for_ever else "to its retention policy"
         says = f"{what} {backup.backup_id} {words}"
-        step = _one(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
-        step = replace(step, inputs={**step.inputs, "for_ever": str(for_ever).lower()})
+        step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
+        step = replace(step, inputs=_Retention(backup=backup.backup_id, for_ever=str(for_ever).lower()).stored())
         return self._plan(f"{what} {backup.backup_id}", backup, (step,))
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
@@ -170,16 +188,19 @@ class Backups(Service):
             BackupAction.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
             BackupAction.SHARE_BACKUP: Runner(self._share, self._unshared),
         }
-        return Playbook(runners, {CAN_BE_DELETED: self._read_spare})
+        return Playbook(runners, {CAN_BE_DELETED: self._read_deletable})
+
+    def _copies(self, step: Step) -> Sequence[Backup]:
+        wanted = _Copy.of(step.inputs)
+        return self.use(AwsBackups).copies(wanted.backup, wanted.region)
 
     def _known_copies(self, step: Step, _: StepResults) -> StepResults:
-        copies = self.use(AwsBackups).copies(step.inputs["backup"], step.inputs["region"])
-        return {"known_copies": " ".join(copy.backup_id for copy in copies)}
+        return {"known_copies": " ".join(copy.backup_id for copy in self._copies(step))}
 
     def _copy(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        known = self._known_copies(step, found)
+        known, wanted = self._known_copies(step, found), _Copy.of(step.inputs)
         yield "calling CopyBackupToRegion"
-        self.use(AwsBackups).copy(step.inputs["backup"], step.inputs["region"])
+        self.use(AwsBackups).copy(wanted.backup, wanted.region)
         return known
 
     def _copied(self, step: Step, found: StepResults) -> StepResults | None:
@@ -189,8 +210,7 @@ class Backups(Service):
 
     def _new_copy(self, step: Step, found: StepResults) -> Backup | None:
         known = found.get("known_copies", "").split()
-        copies = self.use(AwsBackups).copies(step.inputs["backup"], step.inputs["region"])
-        return next((copy for copy in copies if copy.backup_id not in known), None)
+        return next((copy for copy in self._copies(step) if copy.backup_id not in known), None)
 
     def _wait_copy(self, step: Step, found: StepResults) -> Wait[StepResults]:
         """Find the new copy, because AWS does not return its id, and wait until it is READY.
@@ -217,40 +237,43 @@ class Backups(Service):
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling DeleteBackup"
-        self.use(AwsBackups).delete(step.inputs["backup"])
+        self.use(AwsBackups).delete(BackupInputs.of(step.inputs).backup)
         return {}
 
     def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
         gone = (BackupState.PENDING_DELETION, BackupState.DELETED)
-        return {} if self.show(step.inputs["backup"]).state in gone else None
+        return {} if self.show(BackupInputs.of(step.inputs).backup).state in gone else None
 
     def _restore(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling RestoreBackup"
-        self.use(AwsBackups).restore(step.inputs["backup"])
+        self.use(AwsBackups).restore(BackupInputs.of(step.inputs).backup)
         return {}
 
     def _restored(self, step: Step, _: StepResults) -> StepResults | None:
-        return {} if self.show(step.inputs["backup"]).state is BackupState.READY else None
+        return {} if self.show(BackupInputs.of(step.inputs).backup).state is BackupState.READY else None
 
     def _retain(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling ModifyBackupAttributes"
-        self.use(AwsBackups).retain(step.inputs["backup"], for_ever=step.inputs["for_ever"] == "true")
+        retention = _Retention.of(step.inputs)
+        self.use(AwsBackups).retain(retention.backup, for_ever=retention.for_ever == "true")
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        arn, accounts = step.inputs["arn"], step.inputs["accounts"].split()
+        sharing = _Sharing.of(step.inputs)
+        arn, accounts = sharing.arn, sharing.accounts
         yield "calling PutResourcePolicy" if accounts else "calling DeleteResourcePolicy"
         self.use(AwsBackups).share(arn, sharing_policy(arn, accounts) if accounts else None)
         return {}
 
     def _unshared(self, step: Step, _: StepResults) -> StepResults | None:
         """Done if the policy was to be deleted and is gone. Setting a policy can be repeated."""
-        return None if step.inputs["accounts"] or self.use(AwsBackups).policy(step.inputs["arn"]) else {}
+        sharing = _Sharing.of(step.inputs)
+        return None if sharing.accounts or self.use(AwsBackups).policy(sharing.arn) else {}
 
-    def _read_spare(self, precondition: Precondition, _: StepResults) -> Precondition:
-        return self._spare(self.show(precondition.inputs["backup"]))
+    def _read_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
+        return self._deletable(self.show(BackupInputs.of(precondition.inputs).backup))
 
-    def _spare(self, backup: Backup) -> Precondition:
+    def _deletable(self, backup: Backup) -> Precondition:
         """Check whether the backup can be deleted now."""
         clusters = self.plane.clusters([backup.cluster_id]) if backup.cluster_id else ()
         backups = self.plane.backups(backup.cluster_id) if backup.cluster_id else ()
@@ -258,8 +281,10 @@ class Backups(Service):
 
     def _sharing(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
         says = f"share it with {', '.join(accounts)}" if accounts else "stop sharing it"
-        step = _one(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
-        step = replace(step, inputs={**step.inputs, "arn": backup.arn, "accounts": " ".join(accounts)})
+        step = _step(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
+        step = replace(
+            step, inputs=_Sharing(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored()
+        )
         return self._plan(title, backup, (step,), is_ready(backup), warnings=warnings)
 
     def _plan(
@@ -275,5 +300,6 @@ class Backups(Service):
         )
 
 
-def _one(action: str, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:
-    return Step(action=action, says=says, effect=effect, inputs={"backup": backup.backup_id}, permissions=(permission,))
+def _step(action: str, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:
+    inputs = BackupInputs(backup=backup.backup_id).stored()
+    return Step(action=action, says=says, effect=effect, inputs=inputs, permissions=(permission,))

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.operations import Reader
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -38,21 +39,50 @@ APPROVED = "approvals-asked"
 _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
+@dataclass(frozen=True, kw_only=True)
+class _OnHost(Inputs):
+    """The input of every step on a client host."""
+
+    host: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _AsAdmin(_OnHost):
+    """The inputs of `AdminAccess.step` that name files."""
+
+    bundle: str
+    admin_key: str
+    key: str = ""
+    """Another signing key."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Checked(Inputs):
+    """The inputs of every precondition: where the change is made, and its `ChangeEffects`."""
+
+    cluster_id: str
+    host: str
+    bundle: str = ""
+    user: str = ""
+    loses: str = ""
+    service: str = ""
+
+
 def host_uses(step: Step, _: StepResults) -> Uses:
     """What a step uses that only reads through its client host."""
-    return Uses(clients=(step.inputs["host"],))
+    return Uses(clients=(_OnHost.of(step.inputs).host,))
 
 
 def crypto_user_uses(step: Step, _: StepResults) -> Uses:
     """What a step uses in which the context's crypto user logs in on a client host."""
-    return Uses(clients=(step.inputs["host"],), settings=("user",))
+    return Uses(clients=(_OnHost.of(step.inputs).host,), settings=("user",))
 
 
 def admin_uses(step: Step, _: StepResults) -> Uses:
-    """What a step of `AdminAccess.step` uses if the admin logs in; its input `key` is another signing key."""
-    inputs = step.inputs
-    keys = key_uses(inputs["admin_key"], inputs.get("key", ""))
-    return replace(keys, files=(*keys.files, inputs["bundle"]), clients=(inputs["host"],))
+    """What a step of `AdminAccess.step` uses if the admin logs in."""
+    inputs = _AsAdmin.of(step.inputs)
+    keys = key_uses(inputs.admin_key, inputs.key)
+    return replace(keys, files=(*keys.files, inputs.bundle), clients=(inputs.host,))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,21 +96,15 @@ class ChangeEffects:
     service: str = ""
     """The quorum service whose approvals it needs."""
 
-    @property
-    def inputs(self) -> dict[str, str]:
-        """The inputs for a precondition."""
-        return {"user": self.user, "loses": self.loses, "service": self.service}
-
 
 class ChangePreconditions(Service):
     """Checks a client host and its cluster before a change, and again before each step."""
 
     def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
         """Check the preconditions of a change now. Each can be checked again later."""
-        inputs = {"cluster_id": access.cluster_id, "host": access.host, "bundle": access.bundle, **effects.inputs}
         with self.connection.console.open(access.cluster_id, access.host) as console:
-            inputs["host"] = console.host
-            base = Precondition(what="", holds=False, inputs=inputs)
+            inputs = _Checked(cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects))
+            base = Precondition(what="", holds=False, inputs=inputs.stored())
             return tuple(self._read(replace(base, key=key), console) for key in self._wanted(effects))
 
     @property
@@ -100,10 +124,11 @@ class ChangePreconditions(Service):
         with ExitStack() as stack:
 
             def look(precondition: Precondition, _: StepResults) -> Precondition:
-                place = precondition.inputs["cluster_id"], precondition.inputs["host"]
-                if place not in opened:
-                    opened[place] = stack.enter_context(self.connection.console.open(*place))
-                return self._read(precondition, opened[place])
+                inputs = _Checked.of(precondition.inputs)
+                target = inputs.cluster_id, inputs.host
+                if target not in opened:
+                    opened[target] = stack.enter_context(self.connection.console.open(*target))
+                return self._read(precondition, opened[target])
 
             yield dict.fromkeys((*_READERS, CHANGEABLE), look)
 
@@ -119,18 +144,18 @@ class ChangePreconditions(Service):
 
     def _read(self, precondition: Precondition, console: CliConsole) -> Precondition:
         if precondition.key == CHANGEABLE:
-            return self._touchable(precondition)
-        return _READERS[precondition.key](
-            precondition, self.account.cluster(precondition.inputs["cluster_id"]), console
-        )
+            return self._changeable(precondition)
+        cluster = self.account.cluster(_Checked.of(precondition.inputs).cluster_id)
+        return _READERS[precondition.key](precondition, cluster, console)
 
-    def _touchable(self, precondition: Precondition) -> Precondition:
+    def _changeable(self, precondition: Precondition) -> Precondition:
         """Check that the user does not belong to AWS."""
-        name = precondition.inputs["user"]
+        inputs = _Checked.of(precondition.inputs)
+        name = inputs.user
         found = replace(precondition, what=f"{name} can be changed", holds=True)
         try:
             if name == KMS_USER:
-                self._check_key_store(precondition.inputs["cluster_id"])
+                self._check_key_store(inputs.cluster_id)
             check_may_touch(name, key_store=None)
         except Denied as error:
             return replace(found, holds=False, why=error.why, fix=error.hint)
@@ -155,7 +180,7 @@ class ChangePreconditions(Service):
 
 def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that enough approvers remain."""
-    name, values = precondition.inputs["loses"], console.quorum()[0]
+    name, values = _Checked.of(precondition.inputs).loses, console.quorum()[0]
     what = f"{largest(values) + 1} approvers remain without {name}" if largest(values) else "no quorum is set"
     try:
         check_enough_left(console.users(), values, name)
@@ -166,7 +191,8 @@ def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> P
 
 def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that a bundle file is given if approvals are needed."""
-    needed, bundle = console.quorum()[0].get(precondition.inputs["service"]) or 0, precondition.inputs["bundle"]
+    inputs = _Checked.of(precondition.inputs)
+    needed, bundle = console.quorum()[0].get(inputs.service) or 0, inputs.bundle
     return replace(
         precondition,
         what=f"a bundle file for {counted(needed, 'approval')} is given" if needed else "no approval is needed",

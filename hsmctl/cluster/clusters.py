@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import DESCRIBES, NewCluster, create_cluster_step, wait_cluster_step
+from hsmctl.cluster.rules.cluster_steps import (
+    DESCRIBES,
+    AwaitedCluster,
+    ClusterCreation,
+    NewCluster,
+    create_cluster_step,
+    tag_inputs,
+    tags_of,
+    wait_cluster_step,
+)
 from hsmctl.cluster.rules.creation_checks import RETENTION_DAYS, check_options, quota_check, subnet_checks, zones_check
+from hsmctl.cluster.rules.hsm_steps import check_created
 from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
@@ -41,8 +52,30 @@ _LIMITED = (
 _RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
 
 
+_LIMIT = timedelta(hours=1)
+_LISTED_WITHIN = 120.0
+"""Seconds after which AWS must list a new cluster."""
+_LEAVING = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
+_NEVER_READY = (*_LEAVING, ClusterState.DEGRADED)
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Modification(Inputs):
+    """The inputs of ModifyCluster: another HSM type, or another backup retention."""
+
+    hsm_type: str | None = None
+    days: int | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Tagged(Inputs):
+    """What a step tags, if that is not the operation's cluster."""
+
+    resource: str | None = None
+
+
 class Clusters(Service):
-    """Plans changes of whole clusters; the clusters' playbook runs them."""
+    """Plans changes of whole clusters, and runs their steps."""
 
     def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
         """Create a cluster without HSMs, new or from a backup.
@@ -65,15 +98,15 @@ class Clusters(Service):
                 self.use(AwsClusterPlacement).quota(),
             ),
         )
+        return self.plan_create_unchecked(wanted, preconditions)
+
+    def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
+        """Create a cluster without checking options, subnets and quota; the lab also makes what AWS no longer does."""
         what = f"restore {wanted.backup} to a new cluster" if wanted.backup else "create a cluster"
-        return self.connection.plan(
-            "cluster",
-            f"{what} in {self.plane.region}",
-            None,
-            (create_cluster_step(wanted), _RESTORE_WAIT if backup else wait_cluster_step("uninitialized")),
-            preconditions,
-            warnings=_RESTORED if backup else (),
-        )
+        steps = create_cluster_step(wanted), _RESTORE_WAIT if wanted.backup else wait_cluster_step("uninitialized")
+        warnings = _RESTORED if wanted.backup else ()
+        title = f"{what} in {self.plane.region}"
+        return self.connection.plan("cluster", title, None, steps, preconditions, warnings=warnings)
 
     def plan_delete(self, cluster: Cluster, waivers: Waivers) -> Plan:
         """Delete a cluster without HSMs.
@@ -120,7 +153,7 @@ class Clusters(Service):
             says=f"keep backups {days} days",
             # Backups that the shorter retention deletes can be restored for 7 days only.
             effect=Effect.DESTROY if shorter else Effect.CHANGE,
-            inputs={"days": str(days)},
+            inputs=_Modification(days=days).stored(),
             permissions=("cloudhsm:ModifyCluster",),
         )
         warnings = (
@@ -157,7 +190,7 @@ class Clusters(Service):
             "cluster",
             f"{'roll back' if back else 'migrate'} {name} from {cluster.hsm_type} to {hsm_type}",
             cluster,
-            (_migrating(hsm_type, before), _migrated(hsm_type, len(existing_hsms(cluster)))),
+            (_migrate_step(hsm_type, before), _wait_migrated_step(hsm_type, len(existing_hsms(cluster)))),
             (size,),
             warnings=_LIMITED,
         )
@@ -168,7 +201,7 @@ class Clusters(Service):
         step = Step(
             action=ClusterAction.TAG,
             says=f"set tags {said}",
-            inputs={f"tag:{name}": value for name, value in tags.items()},
+            inputs=tag_inputs(tags),
             permissions=("cloudhsm:TagResource",),
         )
         return self.connection.plan("cluster", f"tag {cluster.cluster_id}", cluster, (step,))
@@ -178,72 +211,34 @@ class Clusters(Service):
         step = Step(
             action=ClusterAction.UNTAG,
             says=f"remove tags {' '.join(names)}",
-            inputs=dict.fromkeys((f"tag:{name}" for name in names), ""),
+            inputs=tag_inputs(dict.fromkeys(names, "")),
             permissions=("cloudhsm:UntagResource",),
         )
         return self.connection.plan("cluster", f"untag {cluster.cluster_id}", cluster, (step,))
 
-    def _backup(self, name: str) -> Backup:
-        """The backup with this id or ARN; the backup of another account is accepted without a check.
+    def wait(self, cluster_id: str, done: Callable[[Cluster], bool], seconds: float) -> Wait[Cluster]:
+        """Check a cluster until `done` is true, for at most this many seconds.
 
         Raises:
-            Conflict: this region has no such backup.
+            Unreachable: the time is over.
+            Conflict: the cluster does not exist any more, or AWS could not create one of its HSMs.
         """
-        for backup in self.plane.backups():
-            if name in (backup.backup_id, backup.arn):
-                return backup
-        if name.startswith("arn:"):
-            return Backup(backup_id=name.rpartition("/")[2], state=BackupState.READY, arn=name)
-        raise Conflict(f"{name} not found", f"no such backup in {self.plane.region}", "hsmctl backup list")
+        self.account.forget_answers()
 
+        def look() -> Cluster:
+            cluster = self.account.cluster(cluster_id)
+            if not done(cluster):
+                check_created(cluster)
+            return cluster
 
-def _check_fits(backup: Backup, wanted: NewCluster) -> None:
-    """Refuse a restore that CloudHSM would refuse (user guide, cluster-hsm-types)."""
-    if backup.state is not BackupState.READY:
-        raise Conflict(
-            f"{backup.backup_id} is {backup.state}", "only a READY backup can be restored", "hsmctl backup list"
+        return until(
+            look,
+            done,
+            _states,
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=timedelta(seconds=seconds),
         )
-    if backup.mode and backup.mode != wanted.mode:
-        raise Conflict(
-            f"{backup.backup_id} is {backup.mode}",
-            f"it cannot be restored to a {wanted.mode} cluster",
-            f"--mode {backup.mode}",
-        )
-
-
-def _migrating(hsm_type: str, before: tuple[Precondition, ...]) -> Step:
-    return Step(
-        action=ClusterAction.MODIFY_CLUSTER,
-        says=f"start the migration to {hsm_type}",
-        effect=Effect.DESTROY,
-        inputs={"hsm_type": hsm_type},
-        states=frozenset({ClusterState.ACTIVE}),
-        permissions=("cloudhsm:ModifyCluster",),
-        preconditions=before,
-    )
-
-
-def _migrated(hsm_type: str, hsms: int) -> Step:
-    limit = _PER_HSM * max(1, hsms) * 3
-    return Step(
-        action=ClusterAction.WAIT_CLUSTER,
-        says=f"wait until the cluster is ACTIVE with {hsm_type} HSMs",
-        effect=Effect.WAIT,
-        inputs={"state": "active", "hsm_type": hsm_type, "limit": str(limit.total_seconds())},
-        permissions=DESCRIBES,
-        usual=_PER_HSM * max(1, hsms),
-    )
-
-
-_LIMIT = timedelta(hours=1)
-_LISTED_WITHIN = 120.0
-"""Seconds after which AWS must list a new cluster."""
-_LEAVING = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
-_DEAD_ENDS = frozenset({ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED, ClusterState.DEGRADED})
-
-
-class ClusterRunners(Service):
-    """Runs the steps of cluster plans."""
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step."""
@@ -260,17 +255,30 @@ class ClusterRunners(Service):
             ClusterAction.UNTAG: Runner(self._untag, lambda *_: None),
         }
 
+    def _backup(self, name: str) -> Backup:
+        """The backup with this id or ARN; the backup of another account is accepted without a check.
+
+        Raises:
+            Conflict: this region has no such backup.
+        """
+        for backup in self.plane.backups():
+            if name in (backup.backup_id, backup.arn):
+                return backup
+        if name.startswith("arn:"):
+            return Backup(backup_id=name.rpartition("/")[2], state=BackupState.READY, arn=name)
+        raise Conflict(f"{name} not found", f"no such backup in {self.plane.region}", "hsmctl backup list")
+
     def _create_cluster(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling CreateCluster"
-        inputs = step.inputs
+        creation = ClusterCreation.of(step.inputs)
         cluster = self.plane.create_cluster(
-            hsm_type=inputs["hsm_type"],
-            mode=inputs["mode"],
-            subnets=inputs["subnets"].split(),
-            tags={name[4:]: value for name, value in inputs.items() if name.startswith("tag:")},
-            network_type=inputs.get("network_type", ""),
-            source_backup=inputs.get("source_backup", ""),
-            retention_days=int(inputs["retention_days"]) if "retention_days" in inputs else None,
+            hsm_type=creation.hsm_type,
+            mode=creation.mode,
+            subnets=list(creation.subnets),
+            tags=tags_of(step),
+            network_type=creation.network_type or "",
+            source_backup=creation.source_backup or "",
+            retention_days=creation.retention_days,
         )
         return {"cluster_id": cluster.cluster_id}
 
@@ -284,13 +292,13 @@ class ClusterRunners(Service):
         Raises:
             Conflict: several new clusters match.
         """
-        known, inputs = found.get("known_clusters", "").split(), step.inputs
+        known, creation = found.get("known_clusters", "").split(), ClusterCreation.of(step.inputs)
         made = [
             cluster.cluster_id
             for cluster in self.plane.clusters()
             if cluster.cluster_id not in known
-            and cluster.hsm_type == inputs["hsm_type"]
-            and set(cluster.subnets.values()) == set(inputs["subnets"].split())
+            and cluster.hsm_type == creation.hsm_type
+            and set(cluster.subnets.values()) == set(creation.subnets)
         ]
         if len(made) > 1:
             raise Conflict(
@@ -302,8 +310,9 @@ class ClusterRunners(Service):
 
     def _wait_cluster(self, step: Step, found: StepResults) -> Wait[StepResults]:
         """Wait until the cluster has one of the step's states, and the step's HSM type if it names one."""
-        wanted = {ClusterState(state) for state in step.inputs["state"].split()}
-        hsm_type, listed_by = step.inputs.get("hsm_type", ""), self.clock.monotonic() + _LISTED_WITHIN
+        awaited = AwaitedCluster.of(step.inputs)
+        wanted = {ClusterState(state) for state in awaited.state}
+        hsm_type, listed_by = awaited.hsm_type or "", self.clock.monotonic() + _LISTED_WITHIN
         cluster_id = found["cluster_id"]
 
         def look() -> Cluster | None:
@@ -316,7 +325,7 @@ class ClusterRunners(Service):
             lambda cluster: f"{cluster_id} is " + (_described(cluster, hsm_type) if cluster else "not listed yet"),
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=timedelta(seconds=float(step.inputs.get("limit", _LIMIT.total_seconds()))),
+            limit=_LIMIT if awaited.limit is None else timedelta(seconds=awaited.limit),
         )
         return {}
 
@@ -343,37 +352,76 @@ class ClusterRunners(Service):
 
     def _modify(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield "calling ModifyCluster"
-        if "hsm_type" in step.inputs:
-            self.use(AwsClusterEdits).change_type(found["cluster_id"], step.inputs["hsm_type"])
-        else:
-            self.use(AwsClusterEdits).keep_backups(found["cluster_id"], int(step.inputs["days"]))
+        change, edits = _Modification.of(step.inputs), self.use(AwsClusterEdits)
+        if change.hsm_type is not None:
+            edits.change_type(found["cluster_id"], change.hsm_type)
+        if change.days is not None:
+            edits.keep_backups(found["cluster_id"], change.days)
         return {}
 
     def _modified(self, step: Step, found: StepResults) -> StepResults | None:
         """Done if the cluster already has the new setting or is changing to it."""
-        cluster, inputs = self.account.cluster(found["cluster_id"]), step.inputs
-        if "hsm_type" in inputs:
+        cluster, change = self.account.cluster(found["cluster_id"]), _Modification.of(step.inputs)
+        if change.hsm_type is not None:
             moving = cluster.state in (ClusterState.MODIFY_IN_PROGRESS, ClusterState.ROLLBACK_IN_PROGRESS)
-            return {} if moving or cluster.hsm_type == inputs["hsm_type"] else None
-        return {} if cluster.backup_retention_days == int(inputs["days"]) else None
+            return {} if moving or cluster.hsm_type == change.hsm_type else None
+        return {} if cluster.backup_retention_days == change.days else None
 
     def _tag(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield "calling TagResource"
-        self.use(AwsClusterEdits).tag(step.inputs.get("resource", found.get("cluster_id", "")), _tags(step))
+        self.use(AwsClusterEdits).tag(_Tagged.of(step.inputs).resource or found["cluster_id"], tags_of(step))
         return {}
 
     def _untag(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield "calling UntagResource"
-        self.use(AwsClusterEdits).untag(step.inputs.get("resource", found.get("cluster_id", "")), list(_tags(step)))
+        self.use(AwsClusterEdits).untag(_Tagged.of(step.inputs).resource or found["cluster_id"], list(tags_of(step)))
         return {}
 
     def _alive(self, cluster_id: str) -> Cluster:
         """The cluster; raises Conflict if it is DEGRADED or deleted, because waiting is then useless."""
         cluster = self.account.cluster(cluster_id)
-        if cluster.state in _DEAD_ENDS:
+        if cluster.state in _NEVER_READY:
             why = cluster.message or "AWS gave no reason"
             raise Conflict(f"{cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster_id}")
         return cluster
+
+
+def _check_fits(backup: Backup, wanted: NewCluster) -> None:
+    """Refuse a restore that CloudHSM would refuse (user guide, cluster-hsm-types)."""
+    if backup.state is not BackupState.READY:
+        raise Conflict(
+            f"{backup.backup_id} is {backup.state}", "only a READY backup can be restored", "hsmctl backup list"
+        )
+    if backup.mode and backup.mode != wanted.mode:
+        raise Conflict(
+            f"{backup.backup_id} is {backup.mode}",
+            f"it cannot be restored to a {wanted.mode} cluster",
+            f"--mode {backup.mode}",
+        )
+
+
+def _migrate_step(hsm_type: str, before: tuple[Precondition, ...]) -> Step:
+    return Step(
+        action=ClusterAction.MODIFY_CLUSTER,
+        says=f"start the migration to {hsm_type}",
+        effect=Effect.DESTROY,
+        inputs=_Modification(hsm_type=hsm_type).stored(),
+        states=frozenset({ClusterState.ACTIVE}),
+        permissions=("cloudhsm:ModifyCluster",),
+        preconditions=before,
+    )
+
+
+def _wait_migrated_step(hsm_type: str, hsms: int) -> Step:
+    limit = _PER_HSM * max(1, hsms) * 3
+    return Step(
+        action=ClusterAction.WAIT_CLUSTER,
+        says=f"wait until the cluster is ACTIVE with {hsm_type} HSMs",
+        effect=Effect.WAIT,
+        inputs=AwaitedCluster(state=("active",), hsm_type=hsm_type, limit=limit.total_seconds()).stored(),
+        permissions=DESCRIBES,
+        usual=_PER_HSM * max(1, hsms),
+    )
 
 
 def _described(cluster: Cluster, hsm_type: str) -> str:
@@ -382,5 +430,7 @@ def _described(cluster: Cluster, hsm_type: str) -> str:
     return cluster.state + (f", {done} of {len(cluster.hsms)} HSMs are {hsm_type}" if hsm_type else "")
 
 
-def _tags(step: Step) -> dict[str, str]:
-    return {name[4:]: value for name, value in step.inputs.items() if name.startswith("tag:")}
+def _states(cluster: Cluster) -> str:
+    """The state of a cluster and of its HSMs that are not ACTIVE."""
+    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
+    return ", ".join((f"{cluster.cluster_id} is {cluster.state}", *moving))

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
+from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.polling import Wait, until
+from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import (
+    HsmCreation,
+    HsmDeletion,
     add_steps,
     check_created,
     check_may_add,
@@ -22,12 +26,15 @@ from hsmctl.cluster.rules.hsm_steps import (
     create_step,
     find_hsm,
     remove_steps,
+    wait_backup_step,
     wait_step,
 )
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
+
+T = TypeVar("T")
 
 DOCUMENTED_MOST = 28
 """Documented maximum of HSMs in a cluster (user guide, limits). hsmctl only warns above it: AWS decides."""
@@ -36,8 +43,13 @@ KEEP_IP_LEAVES = 3
 """ACTIVE HSMs that must remain when an HSM is deleted before its replacement exists."""
 
 
+_LIMIT = timedelta(hours=1)
+_REPLACED_WITHIN = timedelta(minutes=10)
+"""How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
+
+
 class Hsms(Service):
-    """Plans changes of the HSMs of a cluster; the clusters' playbook runs them."""
+    """Plans changes of the HSMs of a cluster, and runs their steps."""
 
     def plan_add(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> Plan:
         """Add one HSM in each of `zones`, one after the other; a zone can be repeated.
@@ -46,10 +58,12 @@ class Hsms(Service):
             Conflict: the cluster's state or subnets do not allow it.
         """
         check_may_add(cluster, zones)
-        steps = add_steps(cluster, zones, self._healthy(cluster, waivers))
-        number = len(zones)
-        title = f"add {number} {'HSM' if number == 1 else 'HSMs'} to {cluster.cluster_id}"
-        return self._plan(title, cluster, steps, joining=number)
+        return self._plan_adding(cluster, len(zones), add_steps(cluster, zones, self._healthy(cluster, waivers)))
+
+    def plan_add_together(self, cluster: Cluster, zones: Sequence[str]) -> Plan:
+        """Add all HSMs at once, whatever the health of the others. For the lab: see `add_steps`."""
+        check_may_add(cluster, zones)
+        return self._plan_adding(cluster, len(zones), add_steps(cluster, zones, together=True))
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
         """Delete these HSMs, given by id or IP address, one after the other.
@@ -61,8 +75,7 @@ class Hsms(Service):
         keep = Counter(hsm_counts(cluster))
         keep.subtract(hsm.zone for hsm in hsms)
         steps = self._removing(cluster, hsms, keep, {}, waivers)
-        number = len(hsms)
-        title = f"remove {number} {'HSM' if number == 1 else 'HSMs'} from {cluster.cluster_id}"
+        title = f"remove {counted(len(hsms), 'HSM')} from {cluster.cluster_id}"
         return self._plan(title, cluster, steps, leaving=hsms)
 
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
@@ -107,6 +120,20 @@ class Hsms(Service):
         steps = self._in_place(cluster, hsm, waivers) if keep_ip else self._beside(cluster, hsm, waivers)
         at = f" at {hsm.address}" if keep_ip else ""
         return self._plan(f"replace {hsm.hsm_id} of {cluster.cluster_id}{at}", cluster, steps, leaving=[hsm], joining=1)
+
+    def runners(self) -> Mapping[str, Runner]:
+        """The runner of each step."""
+        return {
+            ClusterAction.CREATE_HSM: Runner(self._create, self._created, self._known, late=self.connection.grace_time),
+            ClusterAction.WAIT_HSM: Runner(self._wait),
+            ClusterAction.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups, fresh_checks=True),
+            ClusterAction.WAIT_GONE: Runner(self._wait_gone),
+            ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
+            ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
+        }
+
+    def _plan_adding(self, cluster: Cluster, number: int, steps: tuple[Step, ...]) -> Plan:
+        return self._plan(f"add {counted(number, 'HSM')} to {cluster.cluster_id}", cluster, steps, joining=number)
 
     def _beside(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
         zone, joining = hsm.zone, {hsm.zone: 1}
@@ -181,76 +208,35 @@ class Hsms(Service):
             return ""
         return f"{more * self.context.price_per_hour:+.2f} USD per hour"
 
-
-def wanted_counts(cluster: Cluster, total: int | None, each: int | None) -> Mapping[str, int]:
-    """The counts by zone for the options `--to` or `--per-az`.
-
-    Raises:
-        UsageError: neither or both are given.
-    """
-    if (total is None) == (each is None):
-        raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
-    if each is not None:
-        return dict.fromkeys(cluster.subnets, each)
-    return balanced_counts(cluster, total or 0)
-
-
-def wait_backup_step(cluster: Cluster) -> Step:
-    """Wait for the backup that CloudHSM takes when an HSM is deleted, and record its id."""
-    return Step(
-        action=ClusterAction.WAIT_BACKUP,
-        says="wait until the new backup is READY, and record its id",
-        effect=Effect.WAIT,
-        inputs={"cluster": cluster.cluster_id},
-        permissions=("cloudhsm:DescribeBackups",),
-    )
-
-
-_LIMIT = timedelta(hours=1)
-_REPLACED_WITHIN = timedelta(minutes=10)
-"""How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
-
-
-class HsmRunners(Service):
-    """Runs the steps of `hsm_steps`."""
-
-    def runners(self) -> Mapping[str, Runner]:
-        """The runner of each step."""
-        return {
-            ClusterAction.CREATE_HSM: Runner(self._create, self._created, self._known, late=self.connection.grace_time),
-            ClusterAction.WAIT_HSM: Runner(self._wait),
-            ClusterAction.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups, fresh_checks=True),
-            ClusterAction.WAIT_GONE: Runner(self._wait_gone),
-            ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
-            ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
-        }
-
     def _known(self, step: Step, found: StepResults) -> StepResults:
         self.plane.prepare()
-        return {"known_hsms": " ".join(hsm.hsm_id for hsm in self._there(step, found))}
+        return {"known_hsms": " ".join(hsm.hsm_id for hsm in self._in_zone(HsmCreation.of(step.inputs).zone, found))}
 
     def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        there_now = self._there(step, found)
-        if len(there_now) >= int(step.inputs["wanted"]):
-            yield f"{step.inputs['zone']} has {len(there_now)} HSMs already"
+        creation = HsmCreation.of(step.inputs)
+        hsms = self._in_zone(creation.zone, found)
+        if len(hsms) >= creation.wanted:
+            yield f"{creation.zone} has {len(hsms)} HSMs already"
             return {}
         yield "calling CreateHsm"
-        hsm = self.plane.create_hsm(found["cluster_id"], step.inputs["zone"], step.inputs.get("address"))
-        return {step.inputs["name"]: hsm.hsm_id}
+        hsm = self.plane.create_hsm(found["cluster_id"], creation.zone, creation.address)
+        return {creation.name: hsm.hsm_id}
 
     def _created(self, step: Step, found: StepResults) -> StepResults | None:
         """Done if the zone has the wanted number of HSMs: CreateHsm worked although its answer was lost."""
-        there_now = self._there(step, found)
-        if len(there_now) < int(step.inputs["wanted"]):
+        creation = HsmCreation.of(step.inputs)
+        hsms = self._in_zone(creation.zone, found)
+        if len(hsms) < creation.wanted:
             return None
         known = found.get("known_hsms", "").split()
-        made = sorted((hsm for hsm in there_now if hsm.hsm_id not in known), key=_is_older)
-        return {step.inputs["name"]: made[0].hsm_id} if made else {}
+        made = sorted((hsm for hsm in hsms if hsm.hsm_id not in known), key=_is_older)
+        return {creation.name: made[0].hsm_id} if made else {}
 
     def _wait(self, step: Step, found: StepResults) -> Wait[StepResults]:
         """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile."""
-        zone, wanted = step.inputs["zone"], int(step.inputs["wanted"])
-        hsm_id, missing_since = found.get(step.inputs["name"], ""), list[float]()
+        creation = HsmCreation.of(step.inputs)
+        zone, wanted = creation.zone, creation.wanted
+        hsm_id, missing_since = found.get(creation.name, ""), list[float]()
 
         def look() -> Cluster:
             cluster = self.account.cluster(found["cluster_id"])
@@ -261,24 +247,21 @@ class HsmRunners(Service):
                 missing_since.clear()
             else:
                 missing_since.append(self.clock.monotonic())
-                self._check_missing(cluster, step, found, missing_since[0])
+                self._check_missing(cluster, creation, found, missing_since[0])
             return cluster
 
-        cluster = yield from until(
+        cluster = yield from self._until(
             look,
             lambda cluster: _arrived(cluster, zone, wanted, hsm_id),
             lambda cluster: _moving(cluster, zone),
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_LIMIT,
         )
         addresses = {hsm.hsm_id: hsm.address or "" for hsm in existing_hsms(cluster, zone)}
-        return {f"{step.inputs['name']}_address": addresses[hsm_id]} if hsm_id in addresses else {}
+        return {f"{creation.name}_address": addresses[hsm_id]} if hsm_id in addresses else {}
 
-    def _check_missing(self, cluster: Cluster, step: Step, found: StepResults, since: float) -> None:
+    def _check_missing(self, cluster: Cluster, creation: HsmCreation, found: StepResults, since: float) -> None:
         """Stop waiting if an HSM disappeared and was not replaced in time."""
         if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
-            hsm_id = found.get(step.inputs["name"], f"an HSM in {step.inputs['zone']}")
+            hsm_id = found.get(creation.name, f"an HSM in {creation.zone}")
             raise Conflict(
                 f"{hsm_id} does not exist any more",
                 f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
@@ -286,13 +269,14 @@ class HsmRunners(Service):
             )
 
     def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        there_now = self._there(step, found)
-        if len(there_now) <= int(step.inputs["keep"]):
-            yield f"{step.inputs['zone']} has {len(there_now)} HSMs already"
+        deletion = HsmDeletion.of(step.inputs)
+        hsms = self._in_zone(deletion.zone, found)
+        if len(hsms) <= deletion.keep:
+            yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
-        hsm = _place(step, [hsm for hsm in there_now if hsm.hsm_id not in found.values()])
-        if hsm.hsm_id != step.inputs["hsm"]:
-            yield f"CloudHSM replaced {step.inputs['hsm']} with {hsm.hsm_id}"
+        hsm = _to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in found.values()])
+        if hsm.hsm_id != deletion.hsm:
+            yield f"CloudHSM replaced {deletion.hsm} with {hsm.hsm_id}"
         known = self._known_backups(step, found)
         yield "calling DeleteHsm"
         self.plane.delete_hsm(found["cluster_id"], hsm.hsm_id)
@@ -300,44 +284,40 @@ class HsmRunners(Service):
 
     def _known_backups(self, step: Step, found: StepResults) -> StepResults:
         """Before the last HSM is deleted: the ids of all backups, to recognize the new one later."""
-        if "last" not in step.inputs:
+        if HsmDeletion.of(step.inputs).last is None:
             return {}
         return {"known_backups": " ".join(each.backup_id for each in self.plane.backups(found["cluster_id"]))}
 
     def _deleted(self, step: Step, found: StepResults) -> StepResults | None:
         """Done if the zone has no more HSMs than it should keep."""
-        if len(self._there(step, found)) > int(step.inputs["keep"]):
+        deletion = HsmDeletion.of(step.inputs)
+        if len(self._in_zone(deletion.zone, found)) > deletion.keep:
             return None
         return {name: value for name, value in found.items() if name == "known_backups"}
 
     def _wait_gone(self, step: Step, found: StepResults) -> Wait[StepResults]:
         """Wait until AWS does not list the HSM any more; it can be listed for minutes after DeleteHsm was accepted."""
-        zone, awaited = step.inputs["zone"], {step.inputs["hsm"]}
+        deletion = HsmDeletion.of(step.inputs)
+        zone, awaited = deletion.zone, {deletion.hsm}
         listed = {hsm.hsm_id: hsm for hsm in self.account.cluster(found["cluster_id"]).hsms if hsm.zone == zone}
         if not awaited & listed.keys():
             # CloudHSM had replaced it, so the HSM that was deleted has another id.
             awaited = {name for name, hsm in listed.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
-        yield from until(
+        yield from self._until(
             lambda: self.account.cluster(found["cluster_id"]),
             lambda cluster: (
                 cluster.state is not ClusterState.UPDATE_IN_PROGRESS
                 and not any(hsm.hsm_id in awaited and hsm.state is not HsmState.DELETED for hsm in cluster.hsms)
             ),
             lambda cluster: _moving(cluster, zone),
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_LIMIT,
         )
         return {}
 
     def _wait_counts(self, _: Step, found: StepResults) -> Wait[StepResults]:
-        yield from until(
+        yield from self._until(
             lambda: self.use(SafetyChecks).counts(self.account.cluster(found["cluster_id"])),
             lambda counts: counts.holds,
             lambda counts: counts.why,
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_LIMIT,
         )
         return {}
 
@@ -353,44 +333,56 @@ class HsmRunners(Service):
             return newest_ready([b for b in self.plane.backups(cluster_id) if b.backup_id not in known], cluster_id)
 
         try:
-            backup = yield from until(
+            backup = yield from self._until(
                 new,
                 lambda backup: backup is not None,
                 lambda _: "no new READY backup yet",
-                clock=self.clock,
-                every=self.connection.poll_interval,
-                limit=_LIMIT,
             )
         except Unreachable as error:
             raise Unreachable(step.says, error.why, f"hsmctl backup list {cluster_id}") from error
         return {"backup_id": backup.backup_id} if backup else {}
 
-    def _there(self, step: Step, found: StepResults) -> tuple[Hsm, ...]:
-        """The HSMs of the step's zone that exist or are being created."""
-        return existing_hsms(self.account.cluster(found["cluster_id"]), step.inputs["zone"])
+    def _in_zone(self, zone: str, found: StepResults) -> tuple[Hsm, ...]:
+        """The HSMs of a zone that exist or are being created."""
+        return existing_hsms(self.account.cluster(found["cluster_id"]), zone)
+
+    def _until(self, look: Callable[[], T], done: Callable[[T], bool], says: Callable[[T], str]) -> Wait[T]:
+        return until(look, done, says, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT)
 
 
-def _place(step: Step, there_now: Sequence[Hsm]) -> Hsm:
+def wanted_counts(cluster: Cluster, total: int | None, each: int | None) -> Mapping[str, int]:
+    """The counts by zone for the options `--to` or `--per-az`.
+
+    Raises:
+        UsageError: neither or both are given.
+    """
+    if (total is None) == (each is None):
+        raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
+    if each is not None:
+        return dict.fromkeys(cluster.subnets, each)
+    return balanced_counts(cluster, total or 0)
+
+
+def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
     """The HSM that a step deletes: the planned one, or the one that CloudHSM replaced it with.
 
-    `there_now` are the HSMs of its zone without those that the operation created itself.
+    `hsms` are the HSMs of its zone without those that the operation created itself.
 
     Raises:
         OperationFailed: it is unclear which HSM is the replacement.
     """
-    inputs = step.inputs
-    for hsm in there_now:
-        if hsm.hsm_id == inputs["hsm"]:
+    for hsm in hsms:
+        if hsm.hsm_id == deletion.hsm:
             return hsm
-    for hsm in there_now:
-        if hsm.address and hsm.address == inputs["address"]:
+    for hsm in hsms:
+        if hsm.address and hsm.address == deletion.address:
             return hsm
-    new = [hsm for hsm in there_now if hsm.hsm_id not in inputs["known"].split()]
+    new = [hsm for hsm in hsms if hsm.hsm_id not in deletion.known]
     if len(new) == 1:
         return new[0]
     raise OperationFailed(
-        f"{inputs['hsm']} does not exist any more",
-        f"{inputs['zone']} has {len(new)} new HSMs, and it is unclear which one replaced it",
+        f"{deletion.hsm} does not exist any more",
+        f"{deletion.zone} has {len(new)} new HSMs, and it is unclear which one replaced it",
         "choose an HSM: hsmctl hsm list, then hsmctl hsm remove ID",
     )
 

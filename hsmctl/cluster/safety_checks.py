@@ -18,7 +18,6 @@ from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules import safety_checks
-from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
 from hsmctl.connection import Service
 
@@ -54,7 +53,7 @@ class SafetyChecks(Service):
         if safety_checks.has_keys(cluster) and not sum(leaving.left(cluster).values()):
             asked += _LAST
         samples = self._samples(cluster) if safety_checks.has_keys(cluster) else Ok({})
-        return tuple(self._judged(key, cluster, leaving, samples, waivers) for key in asked)
+        return tuple(self._checked(key, cluster, leaving, samples, waivers) for key in asked)
 
     def before_all(
         self, cluster: Cluster, *keys: SafetyCheck, waivers: Waivers, leaving: frozenset[str] = frozenset()
@@ -63,7 +62,7 @@ class SafetyChecks(Service):
         nothing = Removal(hsm_ids=leaving, keep={})
         wants = SafetyCheck.COUNTS in keys
         samples: Outcome[Samples] = self._samples(cluster) if wants else Ok({})
-        return tuple(self._judged(key, cluster, nothing, samples, waivers) for key in keys)
+        return tuple(self._checked(key, cluster, nothing, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
         """The readers that repeat each check before a step."""
@@ -72,7 +71,7 @@ class SafetyChecks(Service):
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs have held the same number of token keys for some time."""
         active = [hsm.hsm_id for hsm in cluster.active_hsms]
-        return key_count_checks.equal_counts(active, self._samples(cluster), self.span)
+        return safety_checks.equal_counts(active, self._samples(cluster), self.span)
 
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:
         """The last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
@@ -90,13 +89,13 @@ class SafetyChecks(Service):
         key, leaving = SafetyCheck(precondition.key), removal_of(precondition.inputs)
         wants = key in _WITH_KEYS
         samples: Outcome[Samples] = self._samples(clusters[0]) if wants else Ok({})
-        now = self._judged(key, clusters[0], leaving, samples, {})
+        now = self._checked(key, clusters[0], leaving, samples, {})
         return now.waived_by(precondition.waived)
 
-    def _judged(
+    def _checked(
         self, key: SafetyCheck, cluster: Cluster, leaving: Removal, samples: Outcome[Samples], waivers: Waivers
     ) -> Precondition:
-        judges: Mapping[SafetyCheck, Callable[[], Precondition]] = {
+        checks: Mapping[SafetyCheck, Callable[[], Precondition]] = {
             SafetyCheck.SETTLED: lambda: safety_checks.settled(cluster),
             SafetyCheck.HOLD: lambda: safety_checks.no_hold(
                 cluster.cluster_id, _outcome(lambda: self.connection.holds.of(cluster.cluster_id))
@@ -104,10 +103,10 @@ class SafetyChecks(Service):
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
                 cluster, leaving, _outcome(self.use(AwsKeyStores).all)
             ),
-            SafetyCheck.COUNTS: lambda: key_count_checks.equal_counts(
+            SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(
                 [hsm.hsm_id for hsm in cluster.active_hsms], samples, self.span
             ),
-            SafetyCheck.MOST_KEYS: lambda: key_count_checks.not_richest(cluster, leaving, samples),
+            SafetyCheck.MOST_KEYS: lambda: safety_checks.not_richest(cluster, leaving, samples),
             SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, leaving),
             SafetyCheck.ZONES: lambda: safety_checks.zones_left(cluster, leaving),
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),
@@ -117,7 +116,7 @@ class SafetyChecks(Service):
             ),
             SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, leaving, self._unhealthy(cluster)),
         }
-        return judges[key]().waived_by(waivers.get(key, ""))
+        return checks[key]().waived_by(waivers.get(key, ""))
 
     def _samples(self, cluster: Cluster) -> Outcome[Samples]:
         return self._metric(cluster, KEY_COUNT_METRIC)

@@ -10,13 +10,14 @@ import re
 import secrets
 import string
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -38,8 +39,27 @@ _SAID_PATH = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 _SINKS = ("sink", "admin_sink")
 
 
+@dataclass(frozen=True, kw_only=True)
+class _Password(Inputs):
+    """The inputs of a step with an admin's password."""
+
+    sink: str
+    """Where the password is saved."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Admin(_Password):
+    name: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _NewAdmin(_Admin):
+    admin_sink: str
+    """Where the password of the first admin is saved."""
+
+
 class Activations(Service):
-    """Activates clusters; the clusters' playbook runs its plans."""
+    """Plans the activation of clusters, and runs its steps."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -109,29 +129,30 @@ class Activations(Service):
         return Step(
             action=ClusterAction.WRITE_SECRET,
             says=f"save the {which} admin's new password in {password_storage(word).says}",
-            inputs={"sink": word},
+            inputs=_Password(sink=word).stored(),
         )
 
     def _choose(self, step: Step, _: StepResults) -> StepResults:
         """Make the password. Its digest tells it from a file of somebody else; 142 random bits cannot be guessed."""
-        password = self._unsaved[step.inputs["sink"]] = new_password()
+        password = self._unsaved[_Password.of(step.inputs).sink] = new_password()
         return {"digest": password.fingerprint(_DIGEST_KEY)}
 
     def _write(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        sink = password_storage(step.inputs["sink"])
+        word = _Password.of(step.inputs).sink
+        sink = password_storage(word)
         yield f"writing {sink.says}"
-        sink.put(self._unsaved.pop(step.inputs["sink"]))
-        self._read(step.inputs["sink"])
+        sink.put(self._unsaved.pop(word))
+        self._read(word)
         return {}
 
     def _written(self, step: Step, found: StepResults) -> StepResults | None:
         """Done if the place holds this step's password; earlier versions stored no digest of it."""
-        if (password := password_storage(step.inputs["sink"]).read()) is None:
+        if (password := password_storage(_Password.of(step.inputs).sink).read()) is None:
             return None
         return {} if found.get("digest") in (None, password.fingerprint(_DIGEST_KEY)) else None
 
     def _activate(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = self._read(step.inputs["sink"])
+        password = self._read(_Password.of(step.inputs).sink)
         yield "cluster activate"
         self.use(CliActivation).activate(self.account.cluster(found["cluster_id"]), password)
         return {}
@@ -140,22 +161,23 @@ class Activations(Service):
         return {} if self.use(CliActivation).activated(self.account.cluster(found["cluster_id"])) else None
 
     def _prove(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        yield f"logging {step.inputs['name']} in once"
-        password = self._read(step.inputs["sink"])
-        self.use(CliActivation).login(self.account.cluster(found["cluster_id"]), step.inputs["name"], password)
+        admin = _Admin.of(step.inputs)
+        yield f"logging {admin.name} in once"
+        password = self._read(admin.sink)
+        self.use(CliActivation).login(self.account.cluster(found["cluster_id"]), admin.name, password)
         return {}
 
     def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        admin, new = self._read(step.inputs["admin_sink"]), self._read(step.inputs["sink"])
-        yield f"creating {step.inputs['name']}"
-        self.use(CliActivation).create_admin(
-            self.account.cluster(found["cluster_id"]), FIRST_ADMIN, admin, step.inputs["name"], new
-        )
+        new = _NewAdmin.of(step.inputs)
+        first_password, password = self._read(new.admin_sink), self._read(new.sink)
+        yield f"creating {new.name}"
+        cluster = self.account.cluster(found["cluster_id"])
+        self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new.name, password)
         return {}
 
     def _created(self, step: Step, found: StepResults) -> StepResults | None:
         admins = self.use(CliActivation).admins(self.account.cluster(found["cluster_id"]))
-        return {} if step.inputs["name"] in admins else None
+        return {} if _Admin.of(step.inputs).name in admins else None
 
     def _read(self, word: str) -> Secret:
         """The password, read back from its storage place.
@@ -187,7 +209,7 @@ def _uses(step: Step, _: StepResults) -> Uses:
 def _upgraded(step: Step, plan: Plan) -> Step:
     """The step with absolute paths. Earlier versions stored them as typed, and in full in the texts of the plan."""
     said = {
-        each.inputs["sink"]: f"file:{path[1]}"
+        _Password.of(each.inputs).sink: f"file:{path[1]}"
         for each in plan.steps
         if each.action == ClusterAction.WRITE_SECRET and (path := _SAID_PATH.search(each.says))
     }
@@ -200,7 +222,7 @@ def _activating(sink: str) -> Step:
         action=ClusterAction.ACTIVATE,
         says="set the first admin's password, which activates the cluster",
         effect=Effect.DESTROY,
-        inputs={"sink": sink},
+        inputs=_Password(sink=sink).stored(),
         states=frozenset({ClusterState.INITIALIZED}),
     )
 
@@ -210,7 +232,7 @@ def _proving(name: str, sink: str) -> Step:
         action=ClusterAction.PROVE_LOGIN,
         says=f"test the login of {name}",
         effect=Effect.WAIT,
-        inputs={"name": name, "sink": sink},
+        inputs=_Admin(name=name, sink=sink).stored(),
     )
 
 
@@ -218,5 +240,5 @@ def _creating(name: str, admin_sink: str, sink: str) -> Step:
     return Step(
         action=ClusterAction.CREATE_ADMIN,
         says=f"create a second admin, {name}",
-        inputs={"name": name, "admin_sink": admin_sink, "sink": sink},
+        inputs=_NewAdmin(name=name, admin_sink=admin_sink, sink=sink).stored(),
     )

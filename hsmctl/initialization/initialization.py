@@ -35,6 +35,7 @@ from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.connection import Service
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
+from hsmctl.state.io.initialization_files import InitializationStore
 from hsmctl.state.rules.initialization import Initialization
 
 CSR, SIGNED, ANCHOR = "csr.pem", "signed.pem", "anchor.pem"
@@ -47,13 +48,11 @@ _LIMIT = timedelta(hours=1)
 
 
 class Initializations(Service):
-    """Initializes clusters; the clusters' playbook runs its plans."""
+    """Initializes clusters, and runs the steps of its plans."""
 
     def standing(self, cluster: Cluster) -> InitializationStatus:
         """The current step of the initialization and the next one."""
-        return initialization_status(
-            cluster, self.connection.initializations.load(cluster.cluster_id), self._csr_sha256(cluster)
-        )
+        return initialization_status(cluster, self._store.load(cluster.cluster_id), self._csr_sha256(cluster))
 
     def fetch(self, cluster: Cluster, *, restart: bool = False) -> Initialization:
         """Store the cluster's CSR and certificates; `restart` replaces the stored ones.
@@ -62,18 +61,18 @@ class Initializations(Service):
             Conflict: there is no CSR yet, or it has changed since it was fetched.
         """
         name, now = cluster.cluster_id, self._csr_sha256(cluster)
-        ceremony = self.connection.initializations.load(name)
+        initialization = self._store.load(name)
         if not restart:
-            check_unchanged(name, ceremony.signed_csr_sha256, now, "signed")
-            check_unchanged(name, ceremony.csr_sha256, now, "fetched")
+            check_unchanged(name, initialization.signed_csr_sha256, now, "signed")
+            check_unchanged(name, initialization.csr_sha256, now, "fetched")
         if not now:
             check_created(cluster)
             check_unchanged(name, "", now, "fetched")
-        if ceremony.csr_sha256 == now:
-            return ceremony
+        if initialization.csr_sha256 == now:
+            return initialization
         shown = {file: getattr(cluster.certificates, field) for field, file in _SHOWN.items()}
         csr = cluster.certificates.csr or ""
-        self.connection.initializations.keep(name, {CSR: csr, **{file: text for file, text in shown.items() if text}})
+        self._store.keep(name, {CSR: csr, **{file: text for file, text in shown.items() if text}})
         return self._remember(Initialization(cluster_id=name, csr_sha256=now), "csr fetched", csr_sha256=now)
 
     def verify(self, cluster: Cluster, roots: Mapping[str, str], skip: str = "") -> Initialization:
@@ -84,18 +83,18 @@ class Initializations(Service):
             Conflict: the CSR has changed.
             UsageError: no root certificates are given.
         """
-        ceremony = self.fetch(cluster)
+        initialization = self.fetch(cluster)
         if skip:
-            told = replace(ceremony, verified_sha256=ceremony.csr_sha256, unverified=skip, statements=())
-            return self._remember(told, "identity UNVERIFIED", reason=skip)
+            updated = replace(initialization, verified_sha256=initialization.csr_sha256, unverified=skip, statements=())
+            return self._remember(updated, "identity UNVERIFIED", reason=skip)
         hardware = self.use(HardwareRoots).verifier(roots)
         if hardware is None:
             hint = "--aws-root FILE --manufacturer-root FILE, or hardware_roots in the context"
             raise UsageError("hardware not verified", "no root certificates", hint)
         said = hardware.verify(cluster.certificates)
         # This verifies the hardware of the current CSR, so an earlier UNVERIFIED mark is removed.
-        told = replace(ceremony, verified_sha256=ceremony.csr_sha256, statements=said, unverified="")
-        return self._remember(told, "identity verified", statements=said)
+        updated = replace(initialization, verified_sha256=initialization.csr_sha256, statements=said, unverified="")
+        return self._remember(updated, "identity verified", statements=said)
 
     def sign(self, cluster: Cluster, named: Mapping[str, str]) -> Initialization:
         """Sign the CSR with the chosen CA, or take the certificate that an offline CA signed.
@@ -105,29 +104,27 @@ class Initializations(Service):
             Denied: the CA's passphrase or PIN is wrong.
         """
         name = cluster.cluster_id
-        ceremony = self.connection.initializations.load(name)
+        initialization = self._store.load(name)
         now = self._csr_sha256(cluster)
-        check_unchanged(name, ceremony.signed_csr_sha256 or ceremony.csr_sha256, now, "fetched")
-        if ceremony.verified_sha256 != now:
+        check_unchanged(name, initialization.signed_csr_sha256 or initialization.csr_sha256, now, "fetched")
+        if initialization.verified_sha256 != now:
             raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
         csr = cluster.certificates.csr or ""
         if named.get("ca") == "new":
-            begun = self.connection.initializations.document(name, _NEW_CA)
-            self.use(NamedAuthorities).create(
-                named, begun, lambda made: self.connection.initializations.keep(name, {_NEW_CA: made})
-            )
+            begun = self._store.document(name, _NEW_CA)
+            self.use(NamedAuthorities).create(named, begun, lambda made: self._store.keep(name, {_NEW_CA: made}))
         authority = self.use(NamedAuthorities).open(named)
         signed, anchor = authority.sign(csr), authority.certificate()
-        said = self.use(CertificateChecker).check_signed(csr, signed, anchor, self.clock.now())
-        self.connection.initializations.keep(name, {SIGNED: signed, ANCHOR: anchor})
-        told = replace(
-            ceremony,
+        said = self._certificates.check_signed(csr, signed, anchor, self.clock.now())
+        self._store.keep(name, {SIGNED: signed, ANCHOR: anchor})
+        updated = replace(
+            initialization,
             signed_csr_sha256=now,
-            signed_sha256=self.use(CertificateChecker).fingerprint(signed),
-            anchor_sha256=self.use(CertificateChecker).fingerprint(anchor),
+            signed_sha256=self._certificates.fingerprint(signed),
+            anchor_sha256=self._certificates.fingerprint(anchor),
             signed_by=self.use(NamedAuthorities).words(named),
         )
-        return self._remember(told, f"CSR signed by {told.signed_by}", statements=said, csr_sha256=now)
+        return self._remember(updated, f"CSR signed by {updated.signed_by}", statements=said, csr_sha256=now)
 
     def plan_submit(self, cluster: Cluster) -> Plan:
         """Submit the signed certificate and the trust anchor.
@@ -136,7 +133,7 @@ class Initializations(Service):
             Conflict: a step is missing, or the CSR has changed.
         """
         self._check_may_submit(cluster)
-        anchor = {"anchor_sha256": self.connection.initializations.load(cluster.cluster_id).anchor_sha256}
+        anchor = {"anchor_sha256": self._store.load(cluster.cluster_id).anchor_sha256}
         steps = replace(submit_step(), inputs=anchor), wait_cluster_step("initialized")
         warnings = self._expiry_warnings(self._document(cluster.cluster_id, ANCHOR))
         return self.connection.plan("cluster", f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
@@ -160,7 +157,7 @@ class Initializations(Service):
         steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.use(NamedAuthorities).words(named)))
         warnings = ("the hardware is not verified: the cluster stays marked UNVERIFIED",) if "skip" in identity else ()
         warnings = (*warnings, *self._expiry_warnings(self.use(NamedAuthorities).known_certificate(named)))
-        if signer := self.connection.initializations.load(cluster.cluster_id).signed_by:
+        if signer := self._store.load(cluster.cluster_id).signed_by:
             warnings = (*warnings, f"the CSR is not signed again: the certificate from {signer} is submitted")
         steps = (*steps, submit_step(), wait_cluster_step("initialized"))
         return self.connection.plan("cluster", f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
@@ -173,6 +170,14 @@ class Initializations(Service):
             ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses),
             ClusterAction.INITIALIZE: Runner(self._run_submit, self._submitted),
         }
+
+    @property
+    def _store(self) -> InitializationStore:
+        return self.connection.initializations
+
+    @property
+    def _certificates(self) -> CertificateChecker:
+        return self.use(CertificateChecker)
 
     def _run_fetch(self, _: Step, found: StepResults) -> Wait[StepResults]:
         def look() -> Cluster:
@@ -192,37 +197,35 @@ class Initializations(Service):
 
     def _run_verify(self, step: Step, found: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(found["cluster_id"])
-        ceremony = self.verify(cluster, step.inputs, step.inputs.get("skip", ""))
-        yield from ceremony.statements
-        return {"identity": "UNVERIFIED" if ceremony.unverified else "verified"}
+        initialization = self.verify(cluster, step.inputs, step.inputs.get("skip", ""))
+        yield from initialization.statements
+        return {"identity": "UNVERIFIED" if initialization.unverified else "verified"}
 
     def _sign_uses(self, step: Step, found: StepResults) -> Uses:
-        return (
-            Uses() if self.connection.initializations.load(found["cluster_id"]).signed_csr_sha256 else sign_uses(step)
-        )
+        return Uses() if self._store.load(found["cluster_id"]).signed_csr_sha256 else sign_uses(step)
 
     def _run_sign(self, step: Step, found: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(found["cluster_id"])
-        ceremony = self.connection.initializations.load(cluster.cluster_id)
-        if ceremony.signed_csr_sha256 == self._csr_sha256(cluster):
+        initialization = self._store.load(cluster.cluster_id)
+        if initialization.signed_csr_sha256 == self._csr_sha256(cluster):
             # Use the stored signature: signing again would make another certificate for the same key.
-            yield f"the CSR is already signed by {ceremony.signed_by}"
+            yield f"the CSR is already signed by {initialization.signed_by}"
         else:
             yield "signing"
-            ceremony = self.sign(cluster, step.inputs)
-        return {"signed_sha256": ceremony.signed_sha256, "anchor_sha256": ceremony.anchor_sha256}
+            initialization = self.sign(cluster, step.inputs)
+        return {"signed_sha256": initialization.signed_sha256, "anchor_sha256": initialization.anchor_sha256}
 
     def _run_submit(self, step: Step, found: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(found["cluster_id"])
         self._check_may_submit(cluster)
         name = cluster.cluster_id
-        check_same_ca(self.connection.initializations.load(name), {**step.inputs, **found}.get("anchor_sha256"))
+        check_same_ca(self._store.load(name), {**step.inputs, **found}.get("anchor_sha256"))
         signed, anchor = (self._document(name, file) for file in (SIGNED, ANCHOR))
         yield "calling InitializeCluster"
         self._note(name, "InitializeCluster called", {})
         self.plane.initialize(name, signed, anchor)
         self._remember(
-            replace(self.connection.initializations.load(name), submitted_at=self.clock.now()),
+            replace(self._store.load(name), submitted_at=self.clock.now()),
             "InitializeCluster accepted",
         )
         return {}
@@ -236,12 +239,9 @@ class Initializations(Service):
         cluster = self.account.cluster(found["cluster_id"])
         if cluster.state is ClusterState.UNINITIALIZED:
             return None
-        shown, ours = (
-            cluster.certificates.cluster,
-            self.connection.initializations.load(cluster.cluster_id).signed_sha256,
-        )
+        shown, ours = cluster.certificates.cluster, self._store.load(cluster.cluster_id).signed_sha256
         # AWS may not show the certificate yet while the initialization is in progress.
-        if shown and self.use(CertificateChecker).fingerprint(shown) != ours:
+        if shown and self._certificates.fingerprint(shown) != ours:
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}",
                 "it was initialized with another certificate than the one signed here",
@@ -251,19 +251,15 @@ class Initializations(Service):
 
     def _check_may_submit(self, cluster: Cluster) -> None:
         name = cluster.cluster_id
-        check_may_submit(cluster, self.connection.initializations.load(name), self._csr_sha256(cluster))
+        check_may_submit(cluster, self._store.load(name), self._csr_sha256(cluster))
         documents = (self._document(name, SIGNED), self._document(name, ANCHOR))
-        self.use(CertificateChecker).check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
+        self._certificates.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
 
     def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
-        return (
-            ()
-            if anchor is None
-            else expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())
-        )
+        return () if anchor is None else expiry_warnings(self._certificates.describe(anchor).expires, self.clock.now())
 
     def _document(self, cluster_id: str, name: str) -> str:
-        text = self.connection.initializations.document(cluster_id, name)
+        text = self._store.document(cluster_id, name)
         if text is None:
             raise Conflict(
                 f"{name} is missing",
@@ -274,13 +270,13 @@ class Initializations(Service):
 
     def _csr_sha256(self, cluster: Cluster) -> str:
         csr = cluster.certificates.csr
-        return self.use(CertificateChecker).fingerprint(csr) if csr else ""
+        return self._certificates.fingerprint(csr) if csr else ""
 
-    def _remember(self, ceremony: Initialization, what: str, **about: str | tuple[str, ...]) -> Initialization:
+    def _remember(self, initialization: Initialization, what: str, **about: str | tuple[str, ...]) -> Initialization:
         """Write the journal and the transcript, then store the progress."""
-        self._note(ceremony.cluster_id, what, about)
-        self.connection.initializations.save(ceremony)
-        return ceremony
+        self._note(initialization.cluster_id, what, about)
+        self._store.save(initialization)
+        return initialization
 
     def _note(self, cluster_id: str, what: str, about: Mapping[str, str | tuple[str, ...]]) -> None:
         """Write an event into the journal and, one line for each detail, into the transcript."""
@@ -290,4 +286,4 @@ class Initializations(Service):
         for name, value in about.items():
             lines += [f"  {name}: {value}"] if isinstance(value, str) else [f"  {each}" for each in value]
         for line in lines:
-            self.connection.initializations.note(cluster_id, line)
+            self._store.note(cluster_id, line)

@@ -15,7 +15,9 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.connection import Connection, Service
 from hsmctl.initialization.initialization import Initializations
@@ -46,37 +48,37 @@ class LabRunner(Service):
                 becoming ACTIVE.
             Unreachable: the process of an HSM is not running.
         """
-        status = self.use(LabProgram).start(options)
+        status = self._program.start(options)
         yield f"lab at {status.endpoint_url}"
         for node in status.nodes:
             if node.quarantined:
                 yield f"{node.hsm_id} has {counted(node.quarantined, 'unfinished object')} in quarantine"
         if empty:
             return
-        tools = self.connection.lab_connection()
-        while (cluster := self._cluster(tools)) is None or not self._complete(cluster, options):
-            yield from self._next(tools, cluster, status, options)
+        connection = self.connection.lab_connection()
+        while (cluster := self._cluster(connection)) is None or not self._complete(cluster, options):
+            yield from self._next(connection, cluster, status, options)
         if len(cluster.hsms) == 1:
             yield from self._seed(cluster, options.seed_keys)
         self._check_nodes(_NOT_UP)
-        self.use(LabProgram).equip(cluster.cluster_id)
+        self._program.equip(cluster.cluster_id)
         yield f"{cluster.cluster_id} is ACTIVE with {len(cluster.active_hsms)} HSMs"
 
     def status(self) -> LabStatus:
         """The current state of the lab; changes nothing."""
-        return self.use(LabProgram).status()
+        return self._program.status()
 
     def down(self) -> None:
         """Stop every process of the lab and keep its state."""
-        self.use(LabProgram).stop()
+        self._program.stop()
 
     def reset(self) -> None:
         """Stop the lab and delete its folder."""
-        self.use(LabProgram).reset()
+        self._program.reset()
 
     def logs(self) -> Iterator[str]:
         """The lab's log, line by line."""
-        return self.use(LabProgram).logs()
+        return self._program.logs()
 
     def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
         """A copy of the lab's keys for another program.
@@ -84,7 +86,7 @@ class LabRunner(Service):
         Raises:
             Conflict: the lab is not running, or the folder is not empty.
         """
-        return self.use(LabProgram).clone_for(name, folder, user)
+        return self._program.clone_for(name, folder, user)
 
     def scenarios(self) -> Scenarios:
         """The service that runs scenarios on this lab.
@@ -94,28 +96,34 @@ class LabRunner(Service):
         """
         return self.connection.lab_connection().use(Scenarios)
 
-    def _cluster(self, tools: Connection) -> Cluster | None:
-        clusters = tools.account.clusters()
+    @property
+    def _program(self) -> LabProgram:
+        return self.use(LabProgram)
+
+    def _cluster(self, connection: Connection) -> Cluster | None:
+        clusters = connection.account.clusters()
         return clusters[0] if clusters else None
 
     def _complete(self, cluster: Cluster, options: LabOptions) -> bool:
         return cluster.state is ClusterState.ACTIVE and len(cluster.active_hsms) >= options.hsms
 
     def _next(
-        self, tools: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions
+        self, connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions
     ) -> Iterator[str]:
         """Do the next missing step."""
         if cluster is None:
-            yield from self._apply(tools, self._plan_create(tools, status, options))
+            yield from self._apply(connection, self._plan_create(connection, status, options))
         elif cluster.state is ClusterState.UNINITIALIZED and not cluster.hsms:
-            yield from self._apply(tools, tools.use(ClusterSteps).plan_add_hsms(cluster, emptiest_zones(cluster, 1)))
+            yield from self._apply(
+                connection, connection.use(Hsms).plan_add_together(cluster, emptiest_zones(cluster, 1))
+            )
         elif cluster.state is ClusterState.UNINITIALIZED and cluster.certificates.csr:
-            yield from self._apply(tools, tools.use(Initializations).plan(cluster, {"ca": "context"}, {}))
+            yield from self._apply(connection, connection.use(Initializations).plan(cluster, {"ca": "context"}, {}))
         elif cluster.state is ClusterState.INITIALIZED:
-            self.use(LabProgram).activate(cluster.cluster_id)
+            self._program.activate(cluster.cluster_id)
             yield "activated"
         elif cluster.state is ClusterState.ACTIVE:
-            yield from self._grow(tools, cluster, options)
+            yield from self._grow(connection, cluster, options)
         elif cluster.state in (ClusterState.DEGRADED, ClusterState.DELETE_IN_PROGRESS):
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", cluster.message, "hsmctl lab reset --yes")
         else:
@@ -127,13 +135,12 @@ class LabRunner(Service):
         self._check_nodes(_ENDED)
         self._check_faults(cluster)
 
-    def _plan_create(self, tools: Connection, status: LabStatus, options: LabOptions) -> Plan:
-        subnets = sorted((status.subnets or {}).items())[: options.zones]
-        return tools.use(ClusterSteps).plan_create(
-            [subnet for _, subnet in subnets], hsm_type=options.hsm_type, mode="FIPS", tags={"Name": "lab"}
-        )
+    def _plan_create(self, connection: Connection, status: LabStatus, options: LabOptions) -> Plan:
+        subnets = tuple(subnet for _, subnet in sorted((status.subnets or {}).items())[: options.zones])
+        wanted = NewCluster(subnets=subnets, hsm_type=options.hsm_type, mode="FIPS", tags={"Name": "lab"})
+        return connection.use(Clusters).plan_create_unchecked(wanted)
 
-    def _grow(self, tools: Connection, cluster: Cluster, options: LabOptions) -> Iterator[str]:
+    def _grow(self, connection: Connection, cluster: Cluster, options: LabOptions) -> Iterator[str]:
         """Create the seed keys on the first HSM, then add the others; wait for HSMs that are being created."""
         missing = options.hsms - len(cluster.hsms)
         if missing <= 0:
@@ -141,9 +148,8 @@ class LabRunner(Service):
             return
         if len(cluster.hsms) == 1:
             yield from self._seed(cluster, options.seed_keys)
-        # The lab can create HSMs in parallel; for AWS that is UNCONFIRMED, so it is used for the lab only.
         yield from self._apply(
-            tools, tools.use(ClusterSteps).plan_add_hsms(cluster, emptiest_zones(cluster, missing), together=True)
+            connection, connection.use(Hsms).plan_add_together(cluster, emptiest_zones(cluster, missing))
         )
 
     def _check_nodes(self, states: Collection[str]) -> None:
@@ -152,7 +158,7 @@ class LabRunner(Service):
         Raises:
             Unreachable: at least one is.
         """
-        broken = [node for node in self.use(LabProgram).status().nodes if node.state in states]
+        broken = [node for node in self._program.status().nodes if node.state in states]
         if broken:
             why = ", ".join(f"{node.hsm_id} is {' '.join((node.state, *node.faults))}" for node in broken)
             faulty = any(node.faults for node in broken)
@@ -169,7 +175,7 @@ class LabRunner(Service):
             if hsm.creation_failed:
                 command = f"hsmctl --lab hsm remove {hsm.hsm_id}"
                 raise Conflict(f"{hsm.hsm_id} does not become ACTIVE", hsm.message.rstrip("."), command)
-        lasting = [fault for fault in self.use(LabProgram).faults() if fault.heals is None]
+        lasting = [fault for fault in self._program.faults() if fault.heals is None]
         for hsm in cluster.hsms:
             for fault in lasting:
                 if fault.name == _KEPT_BY.get(hsm.state) and fault.hsm in (None, hsm.hsm_id):
@@ -181,18 +187,18 @@ class LabRunner(Service):
 
     def _seed(self, cluster: Cluster, count: int) -> Iterator[str]:
         """Create the missing seed keys."""
-        if count and (made := self.use(LabProgram).seed(cluster.hsms[0].hsm_id, count)):
+        if count and (made := self._program.seed(cluster.hsms[0].hsm_id, count)):
             yield f"created {made} seed keys"
 
-    def _apply(self, tools: Connection, plan: Plan) -> Iterator[str]:
+    def _apply(self, connection: Connection, plan: Plan) -> Iterator[str]:
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
-        for operation in tools.operations.open_on(plan):
-            tools.operations.abandon(operation.operation_id, "lab up continues with a new plan")
+        for operation in connection.operations.open_on(plan):
+            connection.operations.abandon(operation.operation_id, "lab up continues with a new plan")
         said, patience = "", _PATIENCE
-        for event in tools.operations.apply(plan, tools.use(AllClusterSteps).playbook()):
+        for event in connection.operations.apply(plan, connection.use(AllClusterSteps).playbook()):
             if isinstance(event, StepProgress) and event.elapsed > patience:
                 self._check_nodes(_ENDED)
-                if cluster := self._cluster(tools):
+                if cluster := self._cluster(connection):
                     self._check_faults(cluster)
                 patience = event.elapsed + _PATIENCE
             for words in _words(event):

@@ -107,7 +107,7 @@ class Scenarios(Service):
             HsmctlError: a step failed; faults injected before it stay active.
         """
         wanted = {step.fault.name: number for number, step in enumerate(scenario.steps, 1) if isinstance(step, Inject)}
-        for fault_name in wanted.keys() - {kind.name for kind in self.use(LabProgram).kinds()} if wanted else ():
+        for fault_name in wanted.keys() - {kind.name for kind in self._program.kinds()} if wanted else ():
             step_name = f"step {wanted[fault_name]} of the scenario"
             raise UsageError(step_name, f"unknown fault {fault_name}", "hsmctl lab fault list")
         for step in scenario.steps:
@@ -116,7 +116,7 @@ class Scenarios(Service):
                     yield text.strip()
                 case Inject(fault, number, heal):
                     hsm = None if number is None else self._hsm(number)
-                    injected = self.use(LabProgram).inject(replace(fault, hsm=hsm), heal)
+                    injected = self._program.inject(replace(fault, hsm=hsm), heal)
                     yield " ".join(filter(None, ("injected fault", injected.fault_id, fault.name, hsm, fault.key)))
                 case Generate(spec, number):
                     yield self._generate(spec, number)
@@ -127,13 +127,17 @@ class Scenarios(Service):
                 case _:
                     assert_never(step)
 
+    @property
+    def _program(self) -> LabProgram:
+        return self.use(LabProgram)
+
     def _hsm(self, number: int) -> str:
         """The id of the HSM in this column of `sync check`.
 
         Raises:
             Conflict: the lab has fewer HSMs.
         """
-        nodes = sorted(self.use(LabProgram).status().nodes, key=lambda node: (node.zone, node.hsm_id))
+        nodes = sorted(self._program.status().nodes, key=lambda node: (node.zone, node.hsm_id))
         if not 1 <= number <= len(nodes):
             there = counted(len(nodes), "HSM")
             raise Conflict(f"no HSM {number}", f"the lab has {there}", f"hsmctl lab up --hsms {number}")
@@ -145,12 +149,12 @@ class Scenarios(Service):
         Raises:
             Conflict: no cluster has this HSM.
         """
-        hsm, tools = self._hsm(number), self.connection
-        there = (replica for cluster in tools.account.clusters() for replica in tools.replicas(cluster))
+        hsm, connection = self._hsm(number), self.connection
+        there = (replica for cluster in self.account.clusters() for replica in connection.replicas(cluster))
         replica = next((replica for replica in there if replica.name == hsm), None)
         if replica is None:
             raise Conflict(f"cannot create a key on {hsm}", "no cluster has this HSM", "hsmctl lab status")
-        with tools.tokens.open(replica, tools.login(replica), self.clock.monotonic() + _KEY_SECONDS) as token:
+        with connection.tokens.open(replica, connection.login(replica), self.clock.monotonic() + _KEY_SECONDS) as token:
             token.generate(spec)
         return f"created key {spec.label.decode()} on {hsm}"
 
@@ -159,7 +163,7 @@ class Scenarios(Service):
             self.clock.sleep(seconds)
             return f"waited {seconds:g} s"
         deadline = self.clock.monotonic() + WAIT_SECONDS
-        while any(node.waiting for node in self.use(LabProgram).status().nodes):
+        while any(node.waiting for node in self._program.status().nodes):
             if self.clock.monotonic() > deadline:
                 why = f"changes are still pending after {WAIT_SECONDS:g} s"
                 raise Unreachable("replication did not finish", why, "hsmctl lab fault list")
@@ -168,10 +172,10 @@ class Scenarios(Service):
 
     def _clear(self, name: str | None) -> Iterator[str]:
         if name is None:
-            cleared = self.use(LabProgram).clear(None)
+            cleared = self._program.clear(None)
         else:
-            there = [fault.fault_id for fault in self.use(LabProgram).faults() if fault.name == name]
-            cleared = tuple(each for fault_id in there for each in self.use(LabProgram).clear(fault_id))
+            there = [fault.fault_id for fault in self._program.faults() if fault.name == name]
+            cleared = tuple(each for fault_id in there for each in self._program.clear(fault_id))
         yield from (f"cleared fault {fault.fault_id} {fault.name}" for fault in cleared)
 
 

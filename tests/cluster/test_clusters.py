@@ -14,12 +14,13 @@ from support import world
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepStarted
-from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
-
-EQUAL = Precondition(what="equal counts", holds=True)
+from hsmctl.cluster.rules.cluster_steps import NewCluster
 
 
 class OpenLocks:
@@ -40,8 +41,8 @@ class OpenLocks:
         return None
 
 
-class Estate:
-    """A cluster service with everything it uses in memory."""
+class Region:
+    """A region in memory, and hsmctl connected to it."""
 
     def __init__(self, *clusters: Cluster) -> None:
         self.clock, self.journal, self.locks = world.FakeClock(), world.MemoryJournal(), OpenLocks()
@@ -54,11 +55,17 @@ class Estate:
         )
         connection.outside[AwsClusterEdits] = world.FakeEdits(self.plane)
         connection.operations = replace(connection.operations, new_id=lambda: next(ids), guard=self.guard)
-        self.service, self.account, self.operations = (
-            connection.use(ClusterSteps),
-            connection.account,
-            connection.operations,
-        )
+        self.connection, self.account = connection, connection.account
+
+    def plan_create(self, *subnets: str, **tags: str) -> Plan:
+        wanted = NewCluster(subnets=subnets, hsm_type="hsm2m.medium", mode="FIPS", tags=tags)
+        return self.connection.use(Clusters).plan_create_unchecked(wanted)
+
+    def plan_add(self, number: int) -> Plan:
+        return self.connection.use(Hsms).plan_add_together(self.account.only(None), world.ZONES[:number])
+
+    def apply(self, plan: Plan) -> Iterator[Event]:
+        return self.connection.operations.apply(plan, self.connection.use(ClusterSteps).playbook())
 
     def guard(self) -> str | None:
         if self.refusal:
@@ -76,111 +83,110 @@ def done(events: Iterator[Event]) -> list[str]:
 
 
 def test_a_cluster_is_created_and_waited_for() -> None:
-    estate = Estate()
-    plan = estate.service.plan_create(["subnet-1", "subnet-2"], hsm_type="hsm2m.medium", mode="FIPS", tags={"a": "b"})
+    region = Region()
+    plan = region.plan_create("subnet-1", "subnet-2", a="b")
 
-    assert done(estate.service.apply(plan)) == [ClusterAction.CREATE_CLUSTER, ClusterAction.WAIT_CLUSTER]
-    (made,) = estate.plane.held.values()
+    assert done(region.apply(plan)) == [ClusterAction.CREATE_CLUSTER, ClusterAction.WAIT_CLUSTER]
+    (made,) = region.plane.held.values()
     assert made.state is ClusterState.UNINITIALIZED
     assert made.tags == {"a": "b"}
     assert "cloudhsm:CreateCluster" in plan.permissions
 
 
 def test_hsms_are_created_one_after_the_other_or_together() -> None:
-    estate = Estate(world.three_hsms())
-    zones = world.ZONES[:2]
-    one_by_one = estate.service.plan_add_hsms(estate.account.only(None), zones)
-    together = estate.service.plan_add_hsms(estate.account.only(None), zones, together=True)
+    connection = world.World().hsmctl()
+    cluster, hsms = connection.account.only(None), connection.use(Hsms)
+    one_by_one, together = hsms.plan_add(cluster, world.ZONES[:2], {}), hsms.plan_add_together(cluster, world.ZONES[:2])
 
     assert [step.action for step in one_by_one.steps] == [ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM] * 2
     assert [step.action for step in together.steps] == [ClusterAction.CREATE_HSM] * 2 + [ClusterAction.WAIT_HSM] * 2
-    done(estate.service.apply(one_by_one))
-    assert len(estate.account.only(None).active_hsms) == 5
+    done(connection.operations.apply(one_by_one, connection.use(ClusterSteps).playbook()))
+    assert len(connection.account.only(None).active_hsms) == 5
 
 
 def test_before_activation_only_one_hsm_can_be_added() -> None:
-    estate = Estate(replace(world.three_hsms(), state=ClusterState.UNINITIALIZED, hsms=()))
-    assert estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1]).steps
+    region = Region(replace(world.three_hsms(), state=ClusterState.UNINITIALIZED, hsms=()))
+    assert region.plan_add(1).steps
     with pytest.raises(Conflict, match="exactly one"):
-        estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:2])
+        region.plan_add(2)
 
 
 def test_every_step_is_journaled_before_and_after_and_the_cluster_is_locked() -> None:
-    estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
-    events = estate.service.apply(plan)
+    region = Region(world.three_hsms())
+    plan = region.plan_add(1)
+    events = region.apply(plan)
 
     next(event for event in events if isinstance(event, StepStarted))
-    assert [record["kind"] for record in estate.journal.records()] == ["operation-started", "step-started"]
-    assert estate.journal.written[0]["caller"] == "arn:aws:iam::111122223333:user/ops"
+    assert [record["kind"] for record in region.journal.records()] == ["operation-started", "step-started"]
+    assert region.journal.written[0]["caller"] == "arn:aws:iam::111122223333:user/ops"
     list(events)
-    assert [record["kind"] for record in estate.journal.records()][2:] == [
+    assert [record["kind"] for record in region.journal.records()][2:] == [
         "step-done",
         "step-started",
         "step-done",
         "operation-finished",
     ]
-    assert estate.locks.held == [world.CLUSTER]
+    assert region.locks.held == [world.CLUSTER]
 
 
 def test_a_step_is_refused_if_the_clusters_state_has_changed() -> None:
-    estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
-    estate.plane.held[world.CLUSTER] = replace(world.three_hsms(), state=ClusterState.MODIFY_IN_PROGRESS)
+    region = Region(world.three_hsms())
+    plan = region.plan_add(1)
+    region.plane.held[world.CLUSTER] = replace(world.three_hsms(), state=ClusterState.MODIFY_IN_PROGRESS)
 
     with pytest.raises(Conflict, match="modify_in_progress"):
-        list(estate.service.apply(plan))
-    assert len(estate.plane.held[world.CLUSTER].hsms) == 3
+        list(region.apply(plan))
+    assert len(region.plane.held[world.CLUSTER].hsms) == 3
 
 
 def test_a_plan_that_is_too_old_is_refused() -> None:
-    estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
-    estate.clock.sleep(timedelta(minutes=16).total_seconds())
+    region = Region(world.three_hsms())
+    plan = region.plan_add(1)
+    region.clock.sleep(timedelta(minutes=16).total_seconds())
 
     with pytest.raises(Conflict, match="older"):
-        list(estate.service.apply(plan))
+        list(region.apply(plan))
 
 
 def test_a_plan_of_another_account_is_refused() -> None:
-    estate = Estate(world.three_hsms())
-    plan = replace(estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1]), account="999999999999")
+    region = Region(world.three_hsms())
+    plan = replace(region.plan_add(1), account="999999999999")
 
     with pytest.raises(Denied, match="999999999999"):
-        list(estate.service.apply(plan))
+        list(region.apply(plan))
 
 
 def test_a_read_only_context_is_checked_first() -> None:
-    estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
-    estate.refusal = Denied("context prod", "it is read-only")
+    region = Region(world.three_hsms())
+    plan = region.plan_add(1)
+    region.refusal = Denied("context prod", "it is read-only")
 
     with pytest.raises(Denied, match="read-only"):
-        list(estate.service.apply(plan))
-    assert list(estate.journal.records()) == []
+        list(region.apply(plan))
+    assert list(region.journal.records()) == []
 
 
 def test_an_hsm_that_disappears_while_waiting_is_a_conflict() -> None:
-    estate = Estate(world.three_hsms())
-    plan = estate.service.plan_add_hsms(estate.account.only(None), world.ZONES[:1])
-    events = estate.service.apply(plan)
+    region = Region(world.three_hsms())
+    plan = region.plan_add(1)
+    events = region.apply(plan)
 
     for event in events:
         if isinstance(event, StepDone):
             break
-    estate.plane.held[world.CLUSTER] = world.three_hsms()
+    region.plane.held[world.CLUSTER] = world.three_hsms()
     with pytest.raises(Conflict, match="does not exist any more"):
         list(events)
 
 
 @pytest.mark.parametrize("state", [ClusterState.DEGRADED, ClusterState.DELETE_IN_PROGRESS])
 def test_waiting_stops_if_the_cluster_failed(state: ClusterState) -> None:
-    estate = Estate()
-    plan = estate.service.plan_create(["subnet-1"], hsm_type="hsm2m.medium", mode="FIPS", tags={})
-    events = estate.service.apply(plan)
+    region = Region()
+    plan = region.plan_create("subnet-1")
+    events = region.apply(plan)
     next(event for event in events if isinstance(event, StepDone))
-    (cluster_id,) = estate.plane.held
-    estate.plane.held[cluster_id] = replace(estate.plane.held[cluster_id], state=state, message="no capacity")
+    (cluster_id,) = region.plane.held
+    region.plane.held[cluster_id] = replace(region.plane.held[cluster_id], state=state, message="no capacity")
 
     with pytest.raises(Conflict, match="no capacity"):
         list(events)
@@ -188,11 +194,11 @@ def test_waiting_stops_if_the_cluster_failed(state: ClusterState) -> None:
 
 def test_the_cluster_can_be_left_out_only_if_there_is_one() -> None:
     other = replace(world.three_hsms(), cluster_id="cluster-zzzzzzzzzzz")
-    assert Estate(world.three_hsms()).account.only(None).cluster_id == world.CLUSTER
+    assert Region(world.three_hsms()).account.only(None).cluster_id == world.CLUSTER
     with pytest.raises(Conflict, match="2 clusters in"):
-        Estate(world.three_hsms(), other).account.only(None)
+        Region(world.three_hsms(), other).account.only(None)
     with pytest.raises(Conflict, match="not found"):
-        Estate().account.cluster("cluster-zzzzzzzzzzz")
+        Region().account.cluster("cluster-zzzzzzzzzzz")
 
 
 def test_a_context_with_clusters_lists_only_those() -> None:
@@ -205,4 +211,4 @@ def test_a_context_with_clusters_lists_only_those() -> None:
 
 def test_deleted_clusters_are_not_listed() -> None:
     gone = replace(world.three_hsms(), state=ClusterState.DELETED)
-    assert Estate(gone).account.clusters() == ()
+    assert Region(gone).account.clusters() == ()

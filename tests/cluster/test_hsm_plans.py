@@ -22,8 +22,8 @@ from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms, wanted_counts
-from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.scale import balanced_counts, scale_change
 from hsmctl.connection import Connection
@@ -300,7 +300,7 @@ def test_an_hsm_that_aws_cannot_create_ends_the_operation_at_once_and_can_be_rem
         f"hsmctl hsm remove {broken} --cluster {CLUSTER}, then hsmctl hsm add {CLUSTER} --zone {ZONES[1]}"
     )
     with pytest.raises(Conflict, match="HSM creation failed"):
-        list(connection.use(ClusterSteps).waiting(CLUSTER, lambda _: False, 3600))
+        list(connection.use(Clusters).wait(CLUSTER, lambda _: False, 3600))
     outside.estate.keys[broken] = ()
     assert run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[1:2], {})) == [
         ClusterAction.CREATE_HSM,

@@ -111,8 +111,8 @@ def inspected_backup(found: BackupDetails) -> BackupInspected:
     return BackupInspected(
         backup=backup_row(backup),
         shared_with=found.shared_with,
-        spare=found.spare.holds,
-        why=found.spare.why,
+        spare=found.deletable.holds,
+        why=found.deletable.why,
         restores_to=(f"hsm2m.medium {backup.mode or 'FIPS'}",),
     )
 

@@ -185,7 +185,7 @@ def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
             ("tags", " ".join(f"{name}={value}" for name, value in cluster.tags.items())),
         ]
     )
-    hsms = ["", *hsm_output.hsm_table(cluster.hsms, page)] if cluster.hsms else []
+    hsms = ["", *table(hsm_output.HSM_COLUMNS, cluster.hsms, wide=page.wide, width=page.width)] if cluster.hsms else []
     certificates = ["", *_certificate_table(cluster.certificates, page)] if cluster.certificates else []
     return [*told, *hsms, *certificates]
 
@@ -258,9 +258,8 @@ noun = Noun(
     show_cluster,
     later={
         **dict.fromkeys(
-            ("create", "delete", "wait", "tag", "untag", "modify"), "hsmctl.cluster.commands.cluster_change"
+            ("create", "delete", "wait", "tag", "untag", "modify", "scale"), "hsmctl.cluster.commands.cluster_change"
         ),
-        "scale": "hsmctl.cluster.commands.cluster_scale",
         "init": "hsmctl.initialization.commands.init",
         "activate": "hsmctl.initialization.commands.activate",
         "what-if": "hsmctl.recovery.commands.what_if",
@@ -286,8 +285,8 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
     except HsmctlError as error:
         warnings.append(f"backups not read: {error}")
     certificates, unread = _certificates(session, cluster)
-    ceremony = connection.initializations.load(cluster.cluster_id)
-    verified = "verified" if ceremony.statements else "unknown"
+    initialization = connection.initializations.load(cluster.cluster_id)
+    verified = "verified" if initialization.statements else "unknown"
     newest = newest_ready(backups or (), cluster.cluster_id)
     document = ClusterDetails(
         cluster_id=cluster.cluster_id,
@@ -308,8 +307,8 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
         has_csr=cluster.certificates.csr is not None,
         tags=cluster.tags,
         rollback_until=cluster.rollback_until,
-        identity="UNVERIFIED" if ceremony.unverified else verified,
-        unverified_reason=ceremony.unverified or None,
+        identity="UNVERIFIED" if initialization.unverified else verified,
+        unverified_reason=initialization.unverified or None,
         certificates=certificates,
         backups=None if backups is None else sum(each.state is BackupState.READY for each in backups),
         newest_backup=newest.backup_id if newest else None,

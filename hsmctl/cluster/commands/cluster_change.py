@@ -1,4 +1,4 @@
-"""`cluster create`, `delete`, `wait`, `tag`, `untag` and `modify`."""
+"""`cluster create`, `delete`, `wait`, `tag`, `untag`, `modify` and `scale`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.clusters import Clusters
-from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.hsms import Hsms, wanted_counts
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
 from hsmctl.cluster.safety_checks import Waivers
@@ -86,14 +86,13 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
 @timeout_option("60m")
 def wait(session: Session, cluster: str | None, state: str, deadline: float) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
-    service = session.connection.use(ClusterSteps)
     found = session.connection.account.only(cluster)
 
     def done(each: Cluster) -> bool:
         moving = any(hsm.state.endswith("in_progress") for hsm in each.hsms)
         return each.state == state and not moving
 
-    waited(session, service.waiting(found.cluster_id, done, deadline - session.age()))
+    waited(session, session.connection.use(Clusters).wait(found.cluster_id, done, deadline - session.age()))
     session.out.say(f"{found.cluster_id} is {state}")
     return ExitCode.OK
 
@@ -159,7 +158,30 @@ def modify(
     return run_change(session, options, plan)
 
 
-verbs = (create, delete, wait, tag, untag, modify)
+@verb(
+    "scale",
+    "hsmctl cluster scale --to 4",
+    "hsmctl cluster scale cluster-a2b3c4d5e6f --per-az 2 --dry-run",
+    'hsmctl cluster scale --to 0 --allow-outage "closed over the holidays" --confirm 3d4e5f',
+)
+@click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option("--to", "total", type=click.IntRange(0), help="Total number of HSMs, spread evenly over the zones.")
+@click.option("--per-zone", "--per-az", "each", type=click.IntRange(0), help="Number of HSMs in each zone.")
+@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-degraded", "--allow-old-backup")
+@changes
+def scale(
+    session: Session, cluster: str | None, total: int | None, each: int | None, waivers: Waivers, options: ChangeOptions
+) -> int:
+    """Scale a cluster to a number of HSMs. Missing HSMs are added before the surplus is removed."""
+
+    def plan() -> Plan:
+        found = session.connection.account.only(cluster)
+        return session.connection.use(Hsms).plan_scale(found, wanted_counts(found, total, each), waivers)
+
+    return run_change(session, options, plan)
+
+
+verbs = (create, delete, wait, tag, untag, modify, scale)
 
 
 def parse_tags(words: tuple[str, ...]) -> dict[str, str]:

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import click
 
+from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import View
-from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_rows, hsm_table
+from hsmctl.cli.view import list_view
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.commands.hsm_output import HSM_COLUMNS, HsmRow, hsm_rows
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.playbook import ClusterSteps, all_active
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.safety_checks import Waivers
 
@@ -108,12 +109,14 @@ def replace_hsm(
 @timeout_option("60m")
 def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
     """Wait until every HSM of a cluster is ACTIVE."""
-    service = session.connection.use(ClusterSteps)
-    found = waited(
-        session,
-        service.waiting(session.connection.account.only(cluster).cluster_id, all_active, deadline - session.age()),
-    )
+    cluster_id = session.connection.account.only(cluster).cluster_id
+    found = waited(session, session.connection.use(Clusters).wait(cluster_id, _all_active, deadline - session.age()))
     return session.show(LIST, hsm_rows(found), region=found.region)
+
+
+def _all_active(cluster: Cluster) -> bool:
+    """Whether all HSMs are ACTIVE; AWS can list deleted ones for a while."""
+    return all(hsm.state in (HsmState.ACTIVE, HsmState.DELETED) for hsm in cluster.hsms)
 
 
 noun = Noun("hsm", "List, add, remove and replace HSMs.", list_hsms, add_hsms, remove_hsms, replace_hsm, wait_hsms)
@@ -121,11 +124,6 @@ for _alias, _verb in (("create", add_hsms), ("delete", remove_hsms)):
     noun.alias(_alias, _verb)
 
 
-LIST: View[tuple[HsmRow, ...]] = View(
-    schema="hsm.list@1",
-    document=tuple[HsmRow, ...],
-    lines=hsm_table,
-    names=lambda found: [row.hsm_id for row in found],
-    items=lambda found: found,
-    nothing="no HSMs. To add one: hsmctl hsm add",
+LIST = list_view(
+    "hsm.list@1", HsmRow, HSM_COLUMNS, lambda row: row.hsm_id, nothing="no HSMs. To add one: hsmctl hsm add"
 )

@@ -6,8 +6,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.marks import Mark
-from hsmctl.cli.table import Column, table
-from hsmctl.cli.view import Page
+from hsmctl.cli.table import Column
 
 _MARKS = {
     HsmState.ACTIVE.value: Mark.REPORTED,
@@ -53,18 +52,15 @@ def hsm_rows(cluster: Cluster) -> tuple[HsmRow, ...]:
     )
 
 
-def hsm_table(hsms: tuple[HsmRow, ...], page: Page) -> list[str]:
-    """HSMs as a table."""
-    columns: tuple[Column[HsmRow], ...] = (
-        Column(title="", cell=lambda row: _MARKS.get(row.state, Mark.PENDING).glyph),
-        Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
-        Column(title="STATE", cell=lambda row: row.state.upper()),
-        Column(title="ZONE", cell=lambda row: row.zone),
-        Column(title="ADDRESS", cell=lambda row: row.address or row.address6 or "–"),
-        Column(title="ENI", cell=lambda row: row.eni_id or "–", shrinks=True),
-        Column(title="CLUSTER", cell=lambda row: row.cluster_id, wide=True),
-        Column(title="SUBNET", cell=lambda row: row.subnet_id or "–", wide=True),
-        Column(title="TYPE", cell=lambda row: row.hsm_type, wide=True),
-        Column(title="MESSAGE", cell=lambda row: row.message or "", wide=True),
-    )
-    return table(columns, hsms, wide=page.wide, width=page.width)
+HSM_COLUMNS: tuple[Column[HsmRow], ...] = (
+    Column(title="", cell=lambda row: _MARKS.get(row.state, Mark.PENDING).glyph),
+    Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
+    Column(title="STATE", cell=lambda row: row.state.upper()),
+    Column(title="ZONE", cell=lambda row: row.zone),
+    Column(title="ADDRESS", cell=lambda row: row.address or row.address6 or "–"),
+    Column(title="ENI", cell=lambda row: row.eni_id or "–", shrinks=True),
+    Column(title="CLUSTER", cell=lambda row: row.cluster_id, wide=True),
+    Column(title="SUBNET", cell=lambda row: row.subnet_id or "–", wide=True),
+    Column(title="TYPE", cell=lambda row: row.hsm_type, wide=True),
+    Column(title="MESSAGE", cell=lambda row: row.message or "", wide=True),
+)

@@ -17,7 +17,7 @@ from hsmctl.connection import Connection
 
 
 class CustomerCas:
-    """Implements ClusterCas; `path` is the context's customer CA, or None."""
+    """Finds the CA of a cluster; `path` is the context's customer CA, or None."""
 
     @classmethod
     def of(cls, connection: Connection) -> Self:

@@ -11,7 +11,7 @@ from hsmctl.connection import Service
 
 
 class AwsClusterEdits(Service):
-    """Implements ClusterEdits with cloudhsmv2; a change is sent once."""
+    """Edits clusters; a change is sent once."""
 
     def keep_backups(self, cluster_id: str, days: int) -> None:
         """Change the backup retention."""

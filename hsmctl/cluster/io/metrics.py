@@ -19,7 +19,7 @@ _MOST_QUERIES = 500
 
 
 class AwsMetrics(Service):
-    """Implements Metrics with cloudwatch:GetMetricData."""
+    """The metrics of HSMs, from cloudwatch:GetMetricData."""
 
     def samples(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, span: timedelta) -> Samples:
         """The values of a metric of these HSMs during the last `span`, oldest first.

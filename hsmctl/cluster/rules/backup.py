@@ -12,6 +12,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.errors import UsageError
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
 
@@ -44,6 +45,13 @@ class Freshness(StrEnum):
     """AWS takes no backups without HSMs, and before activation a backup holds no keys."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class BackupInputs(Inputs):
+    """The inputs of a step or precondition about one backup."""
+
+    backup: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupAge:
     """A cluster and its newest READY backup."""
@@ -69,7 +77,7 @@ def can_be_deleted(backup: Backup, backups: Sequence[Backup], cluster: Cluster |
         what=f"{backup.backup_id} can be deleted",
         problem=f"{backup.backup_id} cannot be deleted",
         holds=not against,
-        inputs={"backup": backup.backup_id},
+        inputs=BackupInputs(backup=backup.backup_id).stored(),
         why=against or "a newer backup is READY",
         fix="delete an older backup instead: hsmctl backup list",
     )

@@ -7,10 +7,12 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 
 from hsmctl.base.text_format import counted
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 
 DESCRIBES = ("cloudhsm:DescribeClusters",)
+_TAG = "tag:"
 _CREATES = (
     "cloudhsm:CreateCluster",
     "cloudhsm:TagResource",
@@ -38,19 +40,52 @@ class NewCluster:
     """Id or ARN of the backup to restore."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class ClusterCreation(Inputs):
+    """The inputs of CreateCluster, besides the tags."""
+
+    hsm_type: str
+    mode: str
+    subnets: tuple[str, ...]
+    network_type: str | None = None
+    retention_days: int | None = None
+    source_backup: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class AwaitedCluster(Inputs):
+    """What a step waits for: one of the states, and the HSM type if it names one."""
+
+    state: tuple[str, ...]
+    hsm_type: str | None = None
+    limit: float | None = None
+    """Seconds to wait, if not the usual limit."""
+
+
+def tag_inputs(tags: Mapping[str, str]) -> dict[str, str]:
+    """Tags as the inputs of a step."""
+    return {f"{_TAG}{name}": value for name, value in tags.items()}
+
+
+def tags_of(step: Step) -> dict[str, str]:
+    """The tags among the inputs of a step."""
+    return {name.removeprefix(_TAG): value for name, value in step.inputs.items() if name.startswith(_TAG)}
+
+
 def create_cluster_step(new: NewCluster) -> Step:
     """Call CreateCluster."""
-    optional = {
-        "network_type": new.network_type,
-        "retention_days": "" if new.retention_days is None else str(new.retention_days),
-        "source_backup": new.backup,
-    }
+    creation = ClusterCreation(
+        hsm_type=new.hsm_type,
+        mode=new.mode,
+        subnets=new.subnets,
+        network_type=new.network_type or None,
+        retention_days=new.retention_days,
+        source_backup=new.backup or None,
+    )
     return Step(
         action=ClusterAction.CREATE_CLUSTER,
         says=f"create a cluster ({new.hsm_type}, {new.mode}) in {counted(len(new.subnets), 'subnet')}",
-        inputs={"hsm_type": new.hsm_type, "mode": new.mode, "subnets": " ".join(new.subnets)}
-        | {f"tag:{name}": value for name, value in new.tags.items()}
-        | {name: value for name, value in optional.items() if value},
+        inputs=creation.stored() | tag_inputs(new.tags),
         permissions=_CREATES,
     )
 
@@ -61,7 +96,7 @@ def wait_cluster_step(*states: str, says: str = "") -> Step:
         action=ClusterAction.WAIT_CLUSTER,
         says=says or f"wait until the cluster is {states[0].upper()}",
         effect=Effect.WAIT,
-        inputs={"state": " ".join(states)},
+        inputs=AwaitedCluster(state=states).stored(),
         permissions=DESCRIBES,
         usual=timedelta(minutes=4),
     )

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.errors import Conflict
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import DESCRIBES
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
 USUAL_HSM = timedelta(minutes=6)
@@ -27,7 +30,33 @@ _CREATES = (
     "ec2:AuthorizeSecurityGroupIngress",
     "ec2:DescribeSubnets",
 )
-_DESCRIBES = ("cloudhsm:DescribeClusters",)
+
+
+@dataclass(frozen=True, kw_only=True)
+class HsmCreation(Inputs):
+    """The inputs of the steps that create an HSM and wait for it."""
+
+    zone: str
+    wanted: int
+    """How many HSMs the zone has afterwards."""
+    name: str
+    """The name of the result that holds the new HSM's id."""
+    address: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class HsmDeletion(Inputs):
+    """The inputs of the steps that delete an HSM and wait until it is gone."""
+
+    hsm: str
+    zone: str
+    keep: int
+    """How many HSMs the zone has afterwards."""
+    known: tuple[str, ...] = ()
+    """The cluster's HSMs when the change was planned."""
+    last: str | None = None
+    """Set if no HSM remains."""
+    address: str | None = None
 
 
 def add_steps(
@@ -40,10 +69,10 @@ def add_steps(
     """
     counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
     pairs = []
-    for place, zone in enumerate(zones):
+    for index, zone in enumerate(zones):
         counts[zone] += 1
-        create = create_step(cluster, zone, counts[zone], f"hsm_{place}", preconditions)
-        pairs.append((create, wait_step(zone, counts[zone], f"hsm_{place}")))
+        create = create_step(cluster, zone, counts[zone], f"hsm_{index}", preconditions)
+        pairs.append((create, wait_step(zone, counts[zone], f"hsm_{index}")))
     if together:
         return (*(create for create, _ in pairs), *(wait for _, wait in pairs))
     return tuple(step for pair in pairs for step in pair)
@@ -57,7 +86,7 @@ def create_step(
     return Step(
         action=ClusterAction.CREATE_HSM,
         says=f"create an HSM in {zone}{at}",
-        inputs={"zone": zone, "wanted": str(wanted), "name": name} | ({"address": address} if address else {}),
+        inputs=HsmCreation(zone=zone, wanted=wanted, name=name, address=address or None).stored(),
         states=frozenset({cluster.state}),
         permissions=_CREATES,
         preconditions=preconditions,
@@ -70,8 +99,8 @@ def wait_step(zone: str, wanted: int, name: str) -> Step:
         action=ClusterAction.WAIT_HSM,
         says="wait until the HSM is ACTIVE",
         effect=Effect.WAIT,
-        inputs={"zone": zone, "wanted": str(wanted), "name": name},
-        permissions=_DESCRIBES,
+        inputs=HsmCreation(zone=zone, wanted=wanted, name=name).stored(),
+        permissions=DESCRIBES,
         usual=USUAL_HSM,
     )
 
@@ -83,7 +112,7 @@ def compare_counts_step(cluster: Cluster) -> Step:
         says="wait until all HSMs hold the same number of token keys",
         effect=Effect.WAIT,
         inputs={"cluster": cluster.cluster_id},
-        permissions=("cloudwatch:GetMetricData", *_DESCRIBES),
+        permissions=("cloudwatch:GetMetricData", *DESCRIBES),
         usual=timedelta(minutes=20),
     )
 
@@ -102,15 +131,26 @@ def remove_steps(
     """
     counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
     counts.update(joining)
-    known = " ".join(sorted(hsm.hsm_id for hsm in existing_hsms(cluster)))
+    known = tuple(sorted(hsm.hsm_id for hsm in existing_hsms(cluster)))
     steps: list[Step] = []
     for hsm in hsms:
         counts[hsm.zone] -= 1
-        inputs = {"hsm": hsm.hsm_id, "zone": hsm.zone, "keep": str(counts[hsm.zone]), "known": known}
-        last = {"last": "yes"} if to_nothing and hsm is hsms[-1] else {}
-        steps.append(_deleting(hsm, inputs | last, preconditions))
-        steps.append(_leaving(hsm, inputs))
+        deletion = HsmDeletion(hsm=hsm.hsm_id, zone=hsm.zone, keep=counts[hsm.zone], known=known)
+        last = "yes" if to_nothing and hsm is hsms[-1] else None
+        steps.append(_delete_step(replace(deletion, last=last, address=hsm.address or ""), preconditions))
+        steps.append(_wait_gone_step(deletion))
     return tuple(steps)
+
+
+def wait_backup_step(cluster: Cluster) -> Step:
+    """Wait for the backup that CloudHSM takes when an HSM is deleted, and record its id."""
+    return Step(
+        action=ClusterAction.WAIT_BACKUP,
+        says="wait until the new backup is READY, and record its id",
+        effect=Effect.WAIT,
+        inputs={"cluster": cluster.cluster_id},
+        permissions=("cloudhsm:DescribeBackups",),
+    )
 
 
 def check_may_add(cluster: Cluster, zones: Sequence[str]) -> None:
@@ -159,25 +199,25 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
     raise Conflict(f"{cluster.cluster_id} has no HSM {name}", f"its HSMs: {known}", "hsmctl hsm list")
 
 
-def _deleting(hsm: Hsm, inputs: Mapping[str, str], preconditions: tuple[Precondition, ...]) -> Step:
+def _delete_step(deletion: HsmDeletion, preconditions: tuple[Precondition, ...]) -> Step:
     states = {ClusterState.ACTIVE, ClusterState.UNINITIALIZED, ClusterState.INITIALIZED, ClusterState.DEGRADED}
     return Step(
         action=ClusterAction.DELETE_HSM,
-        says=f"delete {hsm.hsm_id} in {hsm.zone}",
+        says=f"delete {deletion.hsm} in {deletion.zone}",
         effect=Effect.DESTROY,
-        inputs={**inputs, "address": hsm.address or ""},
+        inputs=deletion.stored(),
         states=frozenset(states),
         permissions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface"),
         preconditions=preconditions,
     )
 
 
-def _leaving(hsm: Hsm, inputs: Mapping[str, str]) -> Step:
+def _wait_gone_step(deletion: HsmDeletion) -> Step:
     return Step(
         action=ClusterAction.WAIT_GONE,
-        says=f"wait until {hsm.hsm_id} is deleted",
+        says=f"wait until {deletion.hsm} is deleted",
         effect=Effect.WAIT,
-        inputs=dict(inputs),
-        permissions=_DESCRIBES,
+        inputs=deletion.stored(),
+        permissions=DESCRIBES,
         usual=timedelta(minutes=5),
     )

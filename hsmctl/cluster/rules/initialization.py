@@ -56,7 +56,7 @@ class InitializationStatus:
     """Why this state must not be left as it is; empty if it can."""
 
 
-def initialization_status(cluster: Cluster, ceremony: Initialization, csr_sha256: str) -> InitializationStatus:
+def initialization_status(cluster: Cluster, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
     """The current step of a cluster's initialization; `csr_sha256` is of its current CSR, or empty."""
     name = cluster.cluster_id
     if cluster.state is ClusterState.ACTIVE and not cluster.hsms:
@@ -77,12 +77,12 @@ def initialization_status(cluster: Cluster, ceremony: Initialization, csr_sha256
         return InitializationStatus(InitializationStep.NO_CSR, next_one)
     if not csr_sha256:
         return InitializationStatus(InitializationStep.NO_CSR, f"hsmctl hsm wait {name}")
-    return _with_csr(name, ceremony, csr_sha256)
+    return _with_csr(name, initialization, csr_sha256)
 
 
-def _with_csr(name: str, ceremony: Initialization, csr_sha256: str) -> InitializationStatus:
-    if ceremony.signed_csr_sha256:
-        if ceremony.signed_csr_sha256 != csr_sha256:
+def _with_csr(name: str, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
+    if initialization.signed_csr_sha256:
+        if initialization.signed_csr_sha256 != csr_sha256:
             critical = "the CSR has changed since it was signed: the first HSM was replaced, or the CSR was manipulated"
             return InitializationStatus(
                 InitializationStep.CHANGED,
@@ -90,9 +90,9 @@ def _with_csr(name: str, ceremony: Initialization, csr_sha256: str) -> Initializ
                 critical,
             )
         return InitializationStatus(InitializationStep.SIGNED, f"hsmctl cluster init submit {name}")
-    if ceremony.verified_sha256 == csr_sha256:
+    if initialization.verified_sha256 == csr_sha256:
         return InitializationStatus(InitializationStep.VERIFIED, f"hsmctl cluster init sign {name}")
-    if ceremony.csr_sha256 not in ("", csr_sha256):
+    if initialization.csr_sha256 not in ("", csr_sha256):
         return InitializationStatus(InitializationStep.CHANGED, f"hsmctl cluster init csr {name} --restart")
     return InitializationStatus(InitializationStep.CSR, f"hsmctl cluster init verify {name}")
 
@@ -113,7 +113,7 @@ def check_unchanged(cluster_id: str, remembered: str, now: str, what: str) -> No
         )
 
 
-def check_may_submit(cluster: Cluster, ceremony: Initialization, csr_sha256: str) -> None:
+def check_may_submit(cluster: Cluster, initialization: Initialization, csr_sha256: str) -> None:
     """Refuse to initialize a cluster before its hardware is verified and its CSR signed.
 
     Raises:
@@ -122,21 +122,24 @@ def check_may_submit(cluster: Cluster, ceremony: Initialization, csr_sha256: str
     name = cluster.cluster_id
     if cluster.state in _CLAIMED or cluster.state is ClusterState.ACTIVE:
         raise Conflict(f"{name} is {cluster.state}", "it is already initialized", f"hsmctl cluster init status {name}")
-    if not ceremony.signed_sha256:
+    if not initialization.signed_sha256:
         raise Conflict(f"{name} has no signed certificate", "its CSR is not signed", f"hsmctl cluster init sign {name}")
-    check_unchanged(name, ceremony.signed_csr_sha256, csr_sha256, "signed")
-    if ceremony.verified_sha256 != csr_sha256:
+    check_unchanged(name, initialization.signed_csr_sha256, csr_sha256, "signed")
+    if initialization.verified_sha256 != csr_sha256:
         raise Conflict(f"the hardware of {name} is not verified", "", f"hsmctl cluster init verify {name}")
 
 
-def check_same_ca(ceremony: Initialization, planned_sha256: str | None) -> None:
+def check_same_ca(initialization: Initialization, planned_sha256: str | None) -> None:
     """Refuse to submit another trust anchor than the one of an operation, if that is known.
 
     Raises:
         OperationFailed: another CA has signed the CSR since.
     """
-    if planned_sha256 not in (None, ceremony.anchor_sha256):
-        name, why = ceremony.cluster_id, f"since this operation was planned, {ceremony.signed_by} has signed its CSR"
+    if planned_sha256 not in (None, initialization.anchor_sha256):
+        name, why = (
+            initialization.cluster_id,
+            f"since this operation was planned, {initialization.signed_by} has signed its CSR",
+        )
         raise OperationFailed(f"{name} would get another CA", why, f"to accept it: hsmctl cluster init submit {name}")
 
 

@@ -235,11 +235,11 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
     """Save the CSR and certificates of the first HSM, and show the CSR."""
     begin(session, ChangeOptions(break_glass=break_glass))
     found = session.connection.account.only(cluster)
-    ceremony = session.connection.use(Initializations).fetch(found, restart=restart)
+    initialization = session.connection.use(Initializations).fetch(found, restart=restart)
     text = found.certificates.csr or ""
     if out is not None:
         write_output(out, CSR_FILE, text.encode())
-    shown = CsrRow(cluster_id=found.cluster_id, csr=text, csr_sha256=ceremony.csr_sha256)
+    shown = CsrRow(cluster_id=found.cluster_id, csr=text, csr_sha256=initialization.csr_sha256)
     return session.show(CSR, shown, region=found.region)
 
 
@@ -320,23 +320,23 @@ def _show(session: Session, cluster: Cluster) -> int:
 
 
 def _shown(
-    cluster: Cluster, ceremony: Initialization, where: InitializationStatus, transcript: tuple[str, ...]
+    cluster: Cluster, initialization: Initialization, where: InitializationStatus, transcript: tuple[str, ...]
 ) -> InitializationRow:
-    verified = "verified" if ceremony.statements else None
+    verified = "verified" if initialization.statements else None
     return InitializationRow(
         cluster_id=cluster.cluster_id,
         state=cluster.state,
         stage=where.stage,
         next=where.next,
         critical=where.critical or None,
-        identity="UNVERIFIED" if ceremony.unverified else verified,
-        unverified_reason=ceremony.unverified or None,
-        statements=ceremony.statements,
-        csr_sha256=ceremony.csr_sha256 or None,
-        signed_sha256=ceremony.signed_sha256 or None,
-        anchor_sha256=ceremony.anchor_sha256 or None,
-        signed_by=ceremony.signed_by or None,
-        submitted_at=ceremony.submitted_at,
+        identity="UNVERIFIED" if initialization.unverified else verified,
+        unverified_reason=initialization.unverified or None,
+        statements=initialization.statements,
+        csr_sha256=initialization.csr_sha256 or None,
+        signed_sha256=initialization.signed_sha256 or None,
+        anchor_sha256=initialization.anchor_sha256 or None,
+        signed_by=initialization.signed_by or None,
+        submitted_at=initialization.submitted_at,
         transcript=transcript,
     )
 

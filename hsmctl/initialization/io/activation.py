@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class CliActivation:
-    """Implements Activation; `host` is the client host, by default the first of the context."""
+    """Activates with cloudhsm-cli; `host` is the client host, by default the first of the context."""
 
     @classmethod
     def of(cls, connection: Connection) -> Self:

@@ -22,7 +22,7 @@ _LAB_PASSPHRASE = "passphrase"  # noqa: S105 - a file's name
 
 
 class SoftwareAuthority:
-    """Implements Authority with the files of a folder."""
+    """A CA whose key and certificate are files in a folder."""
 
     def __init__(self, folder: Path, passphrase: Callable[[], Secret], clock: Clock, new_name: str = "") -> None:
         """Nothing is read until the CA is used.

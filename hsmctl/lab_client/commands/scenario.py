@@ -19,6 +19,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.commands.fault import FaultRow, fault_lines, shown
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.scenario import parse
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,8 +44,6 @@ class Played:
 @verb("list", "hsmctl lab scenario list")
 def list_scenarios(session: Session) -> int:
     """List the scenarios that come with hsmctl."""
-    from hsmctl.lab_client.scenario import parse
-
     found = []
     for name, text in session.without_context.use(LabProgram).scenarios().items():
         scenario = parse(text)
@@ -58,8 +57,6 @@ def list_scenarios(session: Session) -> int:
 @click.argument("scenario", type=Completed("scenario"), metavar="NAME|FILE")
 def play_scenario(session: Session, scenario: str) -> int:
     """Run a scenario on the running lab; each step is reported on standard error."""
-    from hsmctl.lab_client.scenario import parse
-
     lab = session.without_context.use(LabRunner)
     script = parse(scenario_text(lab.use(LabProgram).scenarios().get(scenario), Path(scenario)), scenario)
     session.out.say(script.title)

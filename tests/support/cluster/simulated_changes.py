@@ -19,8 +19,9 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationState, operations
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Connection
 from hsmctl.state.io.journal_file import plain
@@ -94,8 +95,8 @@ class Changes:
             "remove unequal": partial(self._remove, waivers={**_TOLD, SafetyCheck.COUNTS: "a test"}),
             "scale": lambda connection, n: connection.use(Hsms).plan_scale_to(self._cluster(connection), n % 7, _TOLD),
             "replace": self._replace,
-            "create": lambda connection, _: connection.use(ClusterSteps).plan_create(
-                [f"subnet-{zone[-1]}" for zone in ZONES], hsm_type="hsm2m.medium", mode="FIPS", tags={}
+            "create": lambda connection, _: connection.use(Clusters).plan_create_unchecked(
+                NewCluster(subnets=tuple(f"subnet-{zone[-1]}" for zone in ZONES), hsm_type="hsm2m.medium", mode="FIPS")
             ),
         }
         weather = self.cloud.weather
