@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -21,12 +22,13 @@ from support.lab.emulated_aws import (
     create,
 )
 from support.lab.emulated_aws import cluster as described
-from support.world import NOW, FakeClock, connected
+from support.world import NO_FOLDER, NOW, FakeClock, aws_context, connected
 
 from hsmctl.aws.cluster import BackupState
 from hsmctl.aws.session import Aws
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings import Settings
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
@@ -35,6 +37,7 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.backup import shared_with, sharing_policy
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS
+from hsmctl.connection import Connection
 from hsmctl.state.io.hold_files import FileHolds
 
 
@@ -155,6 +158,15 @@ def test_a_hold_is_stored_and_an_unreadable_one_is_an_error(tmp_path: Path) -> N
             holds.of(hold.cluster_id)
 
 
+def customer_ca(path: Path | None) -> FileCustomerCa:
+    return FileCustomerCa(
+        Connection(
+            Settings(context=replace(aws_context(), customer_ca=path), state_folder=NO_FOLDER, lab_home=NO_FOLDER),
+            lambda _: Secret(""),
+        )
+    )
+
+
 def test_a_customer_ca_that_did_not_issue_the_clusters_certificate_is_refused(
     emulated: EmulatedAws, hsms: BotoClient, aws: Aws, tmp_path: Path
 ) -> None:
@@ -164,8 +176,8 @@ def test_a_customer_ca_that_did_not_issue_the_clusters_certificate_is_refused(
     path.write_text(claim(emulated, hsms, cluster_id))
     (cluster,) = aws.plane.clusters([cluster_id])
     with pytest.raises(Conflict, match="did not issue"):
-        FileCustomerCa(path).located(cluster)
+        customer_ca(path).located(cluster)
     with pytest.raises(Conflict, match="customer_ca is not set"):
-        FileCustomerCa(None).located(cluster)
+        customer_ca(None).located(cluster)
     with pytest.raises(Conflict):
-        FileCustomerCa(tmp_path / "none").located(cluster)
+        customer_ca(tmp_path / "none").located(cluster)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
 from itertools import count
+from pathlib import Path
 
 import pytest
 from support import world
@@ -93,8 +94,8 @@ def test_a_cluster_is_created_and_waited_for() -> None:
     assert "cloudhsm:CreateCluster" in plan.permissions
 
 
-def test_hsms_are_created_one_after_the_other_or_together() -> None:
-    connection = world.World().hsmctl()
+def test_hsms_are_created_one_after_the_other_or_together(tmp_path: Path) -> None:
+    connection = world.World().hsmctl(folder=tmp_path)
     cluster, hsms = connection.account.only(None), connection.use(Hsms)
     one_by_one, together = hsms.plan_add(cluster, world.ZONES[:2], {}), hsms.plan_add_together(cluster, world.ZONES[:2])
 

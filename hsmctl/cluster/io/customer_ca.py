@@ -2,24 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-from typing import Self
-
 from hsmctl.aws.cluster import Cluster
-from hsmctl.connection import Connection
+from hsmctl.connection import Service
 
 
-class FileCustomerCa:
+class FileCustomerCa(Service):
     """The customer CA's certificate that the context names."""
-
-    @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(connection.context.customer_ca)
-
-    def __init__(self, path: Path | None) -> None:
-        """`path` is the context's customer_ca, or None; the file is read later."""
-        self._path = path
 
     def located(self, cluster: Cluster) -> str:
         """The certificate's path and fingerprint.
@@ -29,6 +17,6 @@ class FileCustomerCa:
         """
         from hsmctl.cluster.io.cluster_ca import CustomerCas, fingerprint, issuing_ca
 
-        certificate = CustomerCas(self._path).own()
+        certificate = self.use(CustomerCas).own()
         issuer = issuing_ca(certificate, cluster, "set customer_ca to the certificate of the CA that did")
-        return f"{self._path}, SHA-256 {fingerprint(issuer)[:16]}…"
+        return f"{self.context.customer_ca}, SHA-256 {fingerprint(issuer)[:16]}…"

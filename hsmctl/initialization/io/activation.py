@@ -2,34 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Self
-
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
-from hsmctl.connection import Connection
+from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
 
-if TYPE_CHECKING:
-    from hsmctl.host.io.cli_console import CliConsoles
 
-
-class CliActivation:
-    """Activates with cloudhsm-cli; `host` is the client host, by default the first of the context."""
-
-    @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(connection.consoles)
-
-    def __init__(self, consoles: CliConsoles, host: str | None = None) -> None:
-        self._consoles = consoles
-        self._host = host
+class CliActivation(Service):
+    """Activates with cloudhsm-cli on the first client host of the context."""
 
     def activate(self, cluster: Cluster, password: Secret) -> None:
         """Set the password of the first admin, `admin` (cloudhsm-cli `cluster activate`)."""
-        with self._consoles.open(self._name, cluster.cluster_id) as console:
+        with self.connection.consoles.open(self._host, cluster.cluster_id) as console:
             console.activate(password)
 
     def activated(self, cluster: Cluster) -> bool:
@@ -39,29 +25,29 @@ class CliActivation:
     def login(self, cluster: Cluster, admin: str, password: Secret) -> None:
         """Log the admin in and out once to test its password."""
         login = Login(admin, password)
-        with self._consoles.open(self._name, cluster.cluster_id) as console, console.login(login, Role.ADMIN):
+        with self.connection.consoles.open(self._host, cluster.cluster_id) as console, console.login(login, Role.ADMIN):
             return
 
     def create_admin(self, cluster: Cluster, admin: str, password: Secret, name: str, new: Secret) -> None:
         """Log in as `admin` and create another admin, `name`, with the password `new`."""
         login = Login(admin, password)
-        opened = self._consoles.open(self._name, cluster.cluster_id)
+        opened = self.connection.consoles.open(self._host, cluster.cluster_id)
         with opened as console, console.login(login, Role.ADMIN) as session:
             session.create_user(name, Role.ADMIN, new)
 
     def admins(self, cluster: Cluster) -> tuple[str, ...]:
         """The names of all admins; needs no login."""
-        with self._consoles.open(self._name, cluster.cluster_id) as console:
+        with self.connection.consoles.open(self._host, cluster.cluster_id) as console:
             return tuple(user.name for user in console.users() if user.role == Role.ADMIN)
 
     @property
-    def _name(self) -> str:
+    def _host(self) -> str:
         """The client host.
 
         Raises:
             Conflict: the context has no client host.
         """
-        found = self._host or next(iter(self._consoles.names()), None)
+        found = next(iter(self.connection.consoles.names()), None)
         if found is None:
             raise Conflict(
                 "no client host",

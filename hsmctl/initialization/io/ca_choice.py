@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Self
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, UsageError
@@ -16,18 +15,23 @@ from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.text_file import read_bytes
 from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
-from hsmctl.connection import Connection
+from hsmctl.connection import Connection, Service
 from hsmctl.initialization.authority import Authority
 from hsmctl.initialization.io.ca_folder import SoftwareAuthority
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.token_ca import TokenAuthority
 from hsmctl.token.rules.key_name import KeyName
 
+Named = Mapping[str, str]
 
-def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Mapping[str, str]], Secret]:
+_SOFTWARE = ("file", "new")
+_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
+
+
+def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Named], Secret]:
     """Reads the passphrase of a named CA; one for a key that is yet to be made is typed twice."""
 
-    def read(named: Mapping[str, str]) -> Secret:
+    def read(named: Named) -> Secret:
         file, prompt = named.get("passphrase_file"), Prompt(PromptKind.PASSPHRASE, named["key"])
         if file:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
@@ -39,48 +43,8 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Mapping[str, str]]
     return read
 
 
-Named = Mapping[str, str]
-
-
-_SOFTWARE = ("file", "new")
-_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
-
-
-class NamedAuthorities:
+class NamedAuthorities(Service):
     """Opens the CA that a plan names. The name is stored in the journal and holds no secret."""
-
-    @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(
-            context_authority=connection.use(lab_authority),
-            passphrase=passphrases(connection.asked),
-            token=connection.use(token_authorities),
-            clock=connection.clock,
-            state_folder=connection.settings.state_folder,
-            protected=connection.context.protect,
-        )
-
-    def __init__(
-        self,
-        *,
-        context_authority: Authority | None,
-        passphrase: Callable[[Named], Secret],
-        token: Callable[[Named, str], Authority],
-        clock: Clock,
-        state_folder: Path,
-        protected: bool,
-    ) -> None:
-        """`token` opens a CA whose key is on a token; it gets the choice and the CA's certificate.
-
-        The certificate is empty if the token holds it.
-        """
-        self._context_authority = context_authority
-        self._token = token
-        self._passphrase = passphrase
-        self._clock = clock
-        self._state_folder = state_folder
-        self._protected = protected
 
     def create(self, named: Named, begun: str | None, remember: Callable[[str], None]) -> None:
         """Write the files of a new CA, or complete them if they belong to the certificate `begun`.
@@ -93,7 +57,7 @@ class NamedAuthorities:
 
         self._check_software(named)
         key, certificate = Path(named["key"]), Path(named["certificate"])
-        if key.resolve().is_relative_to(self._state_folder.resolve()):
+        if key.resolve().is_relative_to(self.connection.settings.state_folder.resolve()):
             raise UsageError(
                 f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
             )
@@ -102,7 +66,7 @@ class NamedAuthorities:
             write_output(certificate, NEW_CA_FILE, begun.encode())
         elif not (begun and key.is_file() and _read(named["certificate"]) == begun):
             check_outputs((key, NEW_CA_KEY))
-            made, sealed = create_ca(named["name"], self._passphrase(named), self._clock.now(), rsa_key=False)
+            made, sealed = create_ca(named["name"], self._passphrase(named), self.clock.now(), rsa_key=False)
             remember(made.decode())
             write_output(key, NEW_CA_KEY, sealed)
             write_output(certificate, NEW_CA_FILE, made)
@@ -118,12 +82,12 @@ class NamedAuthorities:
         if named.get("ca") in _SOFTWARE:
             self._check_software(named)
         match named.get("ca"):
-            case "context" if self._context_authority is not None:
-                return self._context_authority
+            case "context" if (authority := self.use(lab_authority)) is not None:
+                return authority
             case "file" | "new":
-                return _FileAuthority(named, self._passphrase, self._clock)
+                return _FileAuthority(named, self._passphrase, self.clock)
             case "token":
-                return self._token(named, _read(named["certificate"]) if "certificate" in named else "")
+                return self._on_token(named)
             case "offline":
                 return _OfflineAuthority(named)
         raise UsageError("no CA given", "the CSR needs a CA that signs it", _HINT)
@@ -144,8 +108,22 @@ class NamedAuthorities:
         }
         return words.get(named.get("ca", ""), "no CA")
 
+    def _on_token(self, named: Named) -> Authority:
+        """A CA whose key is on a token; without a certificate file, the token holds the certificate too."""
+        anchor = _read(named["certificate"]) if "certificate" in named else ""
+        return TokenAuthority(
+            certificates=self.use(KeyCertificates),
+            journal=self.journal,
+            replica=self.connection.token(named["token"]),
+            key=KeyName.parse(named["key"]),
+            anchor=anchor,
+        )
+
+    def _passphrase(self, named: Named) -> Secret:
+        return passphrases(self.connection.asked)(named)
+
     def _check_software(self, named: Named) -> None:
-        if self._protected and not named.get("accepted"):
+        if self.context.protect and not named.get("accepted"):
             raise Denied(
                 "a software CA",
                 "the context is protected, and a key file can be copied",
@@ -209,18 +187,3 @@ def lab_authority(connection: Connection) -> Authority | None:
     """The lab's own customer CA; for an AWS cluster the operator names one when it is initialized."""
     certificate = connection.context.customer_ca
     return SoftwareAuthority.in_lab(certificate.parent) if connection.in_lab and certificate else None
-
-
-def token_authorities(connection: Connection) -> Callable[[Mapping[str, str], str], Authority]:
-    """Opens a CA whose key is on a token; `anchor` is its certificate, or "" where the token holds it."""
-
-    def opened(named: Mapping[str, str], anchor: str) -> Authority:
-        return TokenAuthority(
-            certificates=connection.use(KeyCertificates),
-            journal=connection.journal,
-            replica=connection.token(named["token"]),
-            key=KeyName.parse(named["key"]),
-            anchor=anchor,
-        )
-
-    return opened

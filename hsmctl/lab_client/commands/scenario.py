@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,9 +13,9 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_file import read_text
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
+from hsmctl.cli.table import Column
 from hsmctl.cli.verb import LONG, Noun, verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import Page, View, list_view
 from hsmctl.lab_client.commands.fault import FaultRow, fault_lines, shown
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.lab import LabRunner
@@ -88,15 +88,6 @@ def scenario_text(shipped: str | None, path: Path) -> str:
 _HINT = "hsmctl lab scenario list"
 
 
-def _list_lines(rows: Sequence[ScenarioRow], page: Page) -> list[str]:
-    columns: tuple[Column[ScenarioRow], ...] = (
-        Column(title="SCENARIO", cell=lambda row: row.name),
-        Column(title="STEPS", cell=lambda row: str(row.steps), right=True),
-        Column(title="WHAT HAPPENS", cell=lambda row: row.title),
-    )
-    return table(columns, rows, wide=page.wide, width=page.width)
-
-
 def _play_lines(played: Played, page: Page) -> Iterator[str]:
     if played.faults:
         yield from fault_lines(played.faults, page)
@@ -104,13 +95,12 @@ def _play_lines(played: Played, page: Page) -> Iterator[str]:
         yield "no active faults"
 
 
-LIST: View[tuple[ScenarioRow, ...]] = View(
-    schema="lab.scenario.list@1",
-    document=tuple[ScenarioRow, ...],
-    lines=_list_lines,
-    names=lambda rows: [row.name for row in rows],
-    items=lambda rows: rows,
+_COLUMNS: tuple[Column[ScenarioRow], ...] = (
+    Column(title="SCENARIO", cell=lambda row: row.name),
+    Column(title="STEPS", cell=lambda row: str(row.steps), right=True),
+    Column(title="WHAT HAPPENS", cell=lambda row: row.title),
 )
+LIST = list_view("lab.scenario.list@1", ScenarioRow, _COLUMNS, lambda row: row.name)
 PLAY: View[Played] = View(
     schema="lab.scenario.play@1",
     document=Played,

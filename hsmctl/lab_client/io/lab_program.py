@@ -31,7 +31,7 @@ _PROGRAM = (sys.executable, "-P", "-m", "hsmctl.lab")
 
 
 class LabProgram:
-    """ports.LabControl and ports.LabFaults for the lab in one folder."""
+    """Controls the lab in one folder, and its faults."""
 
     @classmethod
     def of(cls, connection: Connection) -> Self:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
@@ -16,13 +16,11 @@ from support.world import CLUSTER, NOW
 
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, Hsm
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.secret import Secret
 from hsmctl.change.operations import Operations, Playbook
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.connection import Connection
-from hsmctl.initialization.authority import Authority
 from hsmctl.initialization.initialization import Initializations
-from hsmctl.initialization.io.ca_choice import NamedAuthorities
+from hsmctl.initialization.io.ca_choice import lab_authority
 from hsmctl.initialization.io.hardware_identity import HardwareRoots, HardwareVerifier
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.state.io.initialization_files import InitializationStore
@@ -122,8 +120,6 @@ class Estate:
     roots: tuple[Issuer, Issuer] = (AWS, MANUFACTURER)
     words: bool = False
     """Whether certificates are plain texts, for tests that do not check them."""
-    token: Callable[[Mapping[str, str], str], Authority] | None = None
-    """Opens a CA whose key is on a token."""
     ids: Iterator[int] = field(default_factory=count)
     remembered: MemoryCeremonies = field(default_factory=MemoryCeremonies)
     kept: world.MemoryJournal = field(default_factory=world.MemoryJournal)
@@ -137,28 +133,21 @@ class Estate:
         return self.connected(journal or self.journal()).use(Initializations)
 
     def connected(self, journal: MortalJournal) -> Connection:
-        authorities = NamedAuthorities(
-            context_authority=world.FakeAuthority() if self.words else self.authority,
-            passphrase=lambda _: Secret("correct horse"),
-            token=self.token or no_token,
-            clock=self.clock,
-            state_folder=self.folder,
-            protected=self.protected,
-        )
         outside = {
             CertificateChecker: WordCertificates() if self.words else CertificateChecker(),
-            NamedAuthorities: authorities,
+            lab_authority: world.FakeAuthority() if self.words else self.authority,
             HardwareRoots: SimpleNamespace(verifier=lambda _: self.hardware()),
         }
         stored = self.remembered if self.words else InitializationStore(self.folder / "ceremony", self.clock)
         return world.connected(
             outside,
-            world.aws_context(),
+            replace(world.aws_context(), protect=self.protected),
             self.folder,
             clock=self.clock,
             aws=world.FakeAws(self.plane),
             journal=journal,
             initializations=stored,
+            break_glass="a test" if self.protected else "",
         )
 
     def journal(self, dies_at: int = 0, *, written: bool = False) -> MortalJournal:
@@ -189,11 +178,6 @@ class Estate:
         elif self.cluster().state is ClusterState.UNINITIALIZED:
             plan = self.service(journal).plan(self.cluster(), OURS, {})
             list(operations.apply(plan, self.playbook(journal)))
-
-
-def no_token(named: Mapping[str, str], _: str) -> Authority:
-    """Fail: there is no such CA."""
-    raise AssertionError(named)
 
 
 def empty() -> Cluster:
