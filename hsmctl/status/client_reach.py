@@ -3,26 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
-
-if TYPE_CHECKING:
-    from hsmctl.aws.cluster import Cluster
-    from hsmctl.net.rules.finding import NetFinding, PairResult
-    from hsmctl.status.rules.facts import ClientReach
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.explain import explain, load
+from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.finding import NetFinding, PairResult
+from hsmctl.status.rules.facts import ClientReach
 
 _WORST = ("blocked", "unknown", "degraded", "reachable")
 
 
 def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     """The worst verdict of each client that the context names with a source; may be called in threads."""
-    from hsmctl.net.endpoints import Endpoints, without_absent_hsms
-    from hsmctl.net.explain import explain, load
-    from hsmctl.net.rules.endpoint import named_client
-    from hsmctl.status.rules.facts import ClientReach
-
     checked = without_absent_hsms(cluster)
     if not checked.hsms:
         return ClientReach(verdicts={})

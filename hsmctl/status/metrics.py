@@ -14,7 +14,7 @@ from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
 @dataclass(kw_only=True)
-class MetricsService:
+class MetricsCollector:
     """The last collection, replaced as a whole by the next one; any thread may read it."""
 
     clock: Clock
@@ -30,13 +30,13 @@ class MetricsService:
     def collect(self) -> MetricsCollection:
         """Read every region now; one that does not answer is marked as not read."""
         began = self.clock.monotonic()
-        surveyed = read_regions(self.regions, self.clock, self.seconds)
-        failed = all(each.error for each in surveyed)
-        self.unread = tuple(f"{each.region} could not be read: {each.error}" for each in surveyed if each.error)
+        results = read_regions(self.regions, self.clock, self.seconds)
+        failed = all(each.error for each in results)
+        self.unread = tuple(f"{each.region} could not be read: {each.error}" for each in results if each.error)
         last = self._last
         self._last = replace(
             last,
-            places=tuple(map(self._place, surveyed)),
+            places=tuple(map(self._region_metrics, results)),
             at=self.clock.now(),
             took=timedelta(seconds=self.clock.monotonic() - began),
             collections=last.collections + 1,
@@ -57,7 +57,7 @@ class MetricsService:
         """Only the metrics about unfinished work, for an exporter whose probes show the clusters."""
         return finding_families(self._last.places)
 
-    def _place(self, each: RegionStatus) -> RegionMetrics:
+    def _region_metrics(self, each: RegionStatus) -> RegionMetrics:
         region = each.region
         labels = {"environment": self.environment, "context": region.context, "region": region.name}
         if isinstance(each.outcome, Ok):

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
-from hsmctl.aws.metrics import Metrics
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -21,9 +20,8 @@ from hsmctl.base.pem import read_certificates
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.key_stores import AwsKeyStores
-from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
-from hsmctl.connection import Connection, Service
+from hsmctl.connection import Service
 from hsmctl.status.client_reach import reach
 from hsmctl.status.rules.cluster_findings import RUNNING_STATES
 from hsmctl.status.rules.facts import CertificateExpiry, Facts, LastCheck
@@ -32,6 +30,7 @@ from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, na
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.known_problems import remember
+from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import RECENT, seen_in
@@ -39,8 +38,6 @@ from hsmctl.sync.rules.known_problems import RECENT, seen_in
 OLDEST_BACKUP = timedelta(hours=26)
 """Maximum age of the newest backup: CloudHSM makes one at least every 24 hours (user guide, backups)."""
 
-_METRIC_MAX_AGE = timedelta(minutes=15)
-"""Maximum age of a metric's value; HSMs publish one per minute, with minutes of delay."""
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5
 """How long before the time limit the evidence about keys and users ends, so that what has arrived is used."""
@@ -78,12 +75,6 @@ class _FactQuery:
 class StatusChecks(Service):
     """The clusters of one region of a context."""
 
-    def __init__(self, connection: Connection, metrics: Metrics | None = None) -> None:
-        """`metrics` reads CloudWatch for many clusters at once."""
-        super().__init__(connection)
-        self.metrics = metrics or self.use(AwsMetrics)
-        self.evidence = ClusterChecks(connection, metrics=self.metrics)
-
     def look(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
         """The status of every cluster, worst first.
 
@@ -106,11 +97,14 @@ class StatusChecks(Service):
         """The status of these clusters, worst first, from what can be read until a monotonic time."""
         now = self.clock.now()
         told: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
-        asks = [ask for cluster in clusters for ask in self._queries(cluster, options, deadline - _JUDGING_SECONDS)]
-        asks.append(_FactQuery("", "stores", self.use(AwsKeyStores).all))
-        asks += [_FactQuery("", "operations", self.use(UnfinishedWorkFinder).interrupted)]
-        asks += [_FactQuery("", "journal_losses", self.connection.operations.lost)]
-        asks += [_FactQuery(name, "backups", partial(backups, name)) for name in told]
+        metrics, until = RecentMetrics(self.connection, clusters), deadline - _JUDGING_SECONDS
+        asks = [
+            *(ask for cluster in clusters for ask in self._queries(cluster, options, metrics, until)),
+            _FactQuery("", "stores", self.use(AwsKeyStores).all),
+            _FactQuery("", "operations", self.use(UnfinishedWorkFinder).interrupted),
+            _FactQuery("", "journal_losses", self.connection.operations.lost),
+            *(_FactQuery(name, "backups", partial(backups, name)) for name in told),
+        ]
         everywhere: dict[str, Any] = {}
         for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
             told.get(ask.cluster_id, everywhere)[ask.field] = outcome
@@ -121,22 +115,24 @@ class StatusChecks(Service):
         return worst_first([cluster_status(facts, options.oldest_backup) for facts in known])
 
     def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
-        self.account.caller()  # fails if the account is not the context's
-        if not all(map(is_id, ids)):
-            known = self.plane.clusters()
-            ids = [called(each, known).cluster_id for each in ids]
-        found = [
-            each
-            for each in self.plane.clusters(ids or self.context.clusters)
-            if each.state is not ClusterState.DELETED or ids
-        ]
-        missing = set(ids or self.context.clusters) - {each.cluster_id for each in found}
+        account, by_name = self.account, not all(map(is_id, ids))
+        asked = () if by_name else tuple(ids or self.context.clusters)
+        account.ahead(("status", *asked), partial(account.described, asked))
+        account.caller()  # fails if the account is not the context's
+        found = list(account.described(asked))
+        if by_name:
+            named = {called(each, found).cluster_id for each in ids}
+            return [each for each in found if each.cluster_id in named]
+        found = [each for each in found if each.state is not ClusterState.DELETED or ids]
+        missing = set(asked) - {each.cluster_id for each in found}
         if missing:
             region = self.plane.region
             raise Conflict(f"{', '.join(sorted(missing))} not found", f"not in {region}", "hsmctl cluster list")
         return found
 
-    def _queries(self, cluster: Cluster, options: StatusOptions, until: float) -> Iterator[_FactQuery]:
+    def _queries(
+        self, cluster: Cluster, options: StatusOptions, metrics: RecentMetrics, until: float
+    ) -> Iterator[_FactQuery]:
         name = cluster.cluster_id
         active = [hsm.hsm_id for hsm in cluster.active_hsms]
         yield _FactQuery(name, "expiries", lambda: tuple(self._certificates(cluster)))
@@ -144,11 +140,11 @@ class StatusChecks(Service):
         yield _FactQuery(name, "known_problems", lambda: self.connection.history.problems(name))
         yield _FactQuery(name, "last_check", lambda: self._last_check(name))
         if active:
-            yield _FactQuery(name, "unhealthy", lambda: self.metrics.samples(name, active, UNHEALTHY, _METRIC_MAX_AGE))
+            yield _FactQuery(name, "unhealthy", lambda: metrics.samples(UNHEALTHY, active))
         if active and cluster.state in RUNNING_STATES:
             levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if options.host else [])})
-            yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, until))
-            yield _FactQuery(name, "sessions", lambda: self.metrics.samples(name, active, _SESSIONS, _METRIC_MAX_AGE))
+            yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, metrics, until))
+            yield _FactQuery(name, "sessions", lambda: metrics.samples(_SESSIONS, active))
         if options.reach and any(entry.source for entry in self.context.clients) and cluster.hsms:
             yield _FactQuery(name, "reach", lambda: reach(self.connection, cluster))
 
@@ -160,8 +156,10 @@ class StatusChecks(Service):
             if text:
                 yield CertificateExpiry(what=what, expires=self.use(CertificateChecker).describe(text).expires)
 
-    def _coverage(self, cluster: Cluster, levels: frozenset[EvidenceLevel], until: float) -> CoverageReport:
-        report = self.evidence.check(cluster, levels, deadline=until)
+    def _coverage(
+        self, cluster: Cluster, levels: frozenset[EvidenceLevel], metrics: RecentMetrics, until: float
+    ) -> CoverageReport:
+        report = self.use(ClusterChecks).check(cluster, levels, deadline=until, metrics=metrics)
         remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
         return report
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -43,10 +43,19 @@ _RECENT_EVENTS = "recent CloudTrail events"
 
 
 @dataclass(frozen=True, slots=True)
+class _Scope:
+    """The cluster and the period of a timeline."""
+
+    cluster_id: str
+    since: datetime
+    until: datetime
+
+
+@dataclass(frozen=True, slots=True)
 class _SourceEvents:
     """What a source returned."""
 
-    happenings: Sequence[TimelineEvent] = ()
+    events: Sequence[TimelineEvent] = ()
     remark: str = ""
     """Why it is incomplete."""
     more_queries: Sequence[_SourceQuery] = ()
@@ -59,7 +68,7 @@ class _SourceQuery:
 
     source: EventSource
     name: str
-    read: Callable[[], _SourceEvents]
+    read: Callable[[_Scope], _SourceEvents]
 
     def __str__(self) -> str:
         return f"{self.source} {self.name}"
@@ -74,24 +83,22 @@ class Timelines(Service):
         A deleted cluster has events too, but not those of its interfaces.
         """
         deadline = self.clock.monotonic() + seconds
-        places = [
-            _SourceQuery(EventSource.CLOUDTRAIL, "cloudhsm", lambda: self._cloudhsm_events(cluster_id, since, until)),
-            _SourceQuery(EventSource.NETWORK, "interfaces", lambda: self._interface_queries(cluster_id, since, until)),
-            _SourceQuery(EventSource.AUDIT, "streams", lambda: self._stream_queries(cluster_id, since, until)),
-            _SourceQuery(
-                EventSource.JOURNAL,
-                "this machine",
-                lambda: _SourceEvents([*of_journal(self.journal.records(), cluster_id)]),
-            ),
+        scope = _Scope(cluster_id, since, until)
+        self.account.ahead(scope, partial(self._start_hsm_sources, scope))
+        queries = [
+            _SourceQuery(EventSource.CLOUDTRAIL, "cloudhsm", self._cloudhsm_events),
+            _SourceQuery(EventSource.NETWORK, "interfaces", self._interfaces),
+            _SourceQuery(EventSource.AUDIT, "streams", self._streams),
+            _SourceQuery(EventSource.JOURNAL, "this machine", self._journal_events),
         ]
-        happenings: list[TimelineEvent] = []
-        looked: list[SourceRead] = []
-        while places:
-            told = self._read(places, deadline)
-            happenings += [each for one, _ in told for each in one.happenings]
-            looked += [look for one, look in told if not one.more_queries]
-            places = [place for one, _ in told for place in one.more_queries]
-        return timeline(cluster_id, since, until, happenings, looked)
+        events: list[TimelineEvent] = []
+        sources: list[SourceRead] = []
+        while queries:
+            answers = self._read(queries, scope, deadline)
+            events += [event for answer, _ in answers for event in answer.events]
+            sources += [source for answer, source in answers if not answer.more_queries]
+            queries = [query for answer, _ in answers for query in answer.more_queries]
+        return timeline(cluster_id, since, until, events, sources)
 
     def read_ahead(self) -> None:
         """Start the read of CloudTrail that `warned` needs, which is the same for every cluster of the region."""
@@ -121,58 +128,63 @@ class Timelines(Service):
         now = self.clock.now()
         return self.use(AwsCloudTrail).of_service(now - RECENT, now)
 
-    def _read(self, places: Sequence[_SourceQuery], deadline: float) -> list[tuple[_SourceEvents, SourceRead]]:
-        told = []
-        for place, outcome in each(places, lambda place: place.read(), clock=self.clock, deadline=deadline):
-            if isinstance(outcome, Failed):
-                told.append((_SourceEvents(), SourceRead(source=place.source, name=place.name, error=outcome.error)))
-                continue
-            found, remark = len(outcome.value.happenings), outcome.value.remark
-            look = SourceRead(source=place.source, name=place.name, found=found, remark=remark)
-            told.append((outcome.value, look))
-        return told
+    def _start_hsm_sources(self, scope: _Scope) -> None:
+        """Start to read the interfaces and logs of the present HSMs, without waiting for the list of log streams."""
+        for cluster in self.account.described([scope.cluster_id]):
+            for query in (*self._network_queries(cluster), *(self._stream_query(hsm.hsm_id) for hsm in cluster.hsms)):
+                self.account.ahead((scope, str(query)), partial(query.read, scope))
 
-    def _cloudhsm_events(self, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        recorded = self.use(AwsCloudTrail).of_service(since, until)
-        found = [event for event in recorded.events if is_about(event, cluster_id, recorded.events)]
-        happenings = [of_trail(event, cluster_id, EventSource.CLOUDTRAIL) for event in found]
-        return _SourceEvents(happenings, self._gap_remark(recorded, since))
+    def _read(
+        self, queries: Sequence[_SourceQuery], scope: _Scope, deadline: float
+    ) -> list[tuple[_SourceEvents, SourceRead]]:
+        def read(query: _SourceQuery) -> _SourceEvents:
+            return self.account.once((scope, str(query)), partial(query.read, scope))
 
-    def _interface_queries(self, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        """Find the interfaces of the cluster's HSMs and their security group, to read their events.
+        answers = []
+        for query, outcome in each(queries, read, clock=self.clock, deadline=deadline):
+            answer, error = (_SourceEvents(), outcome.error) if isinstance(outcome, Failed) else (outcome.value, None)
+            source = SourceRead(
+                source=query.source, name=query.name, found=len(answer.events), remark=answer.remark, error=error
+            )
+            answers.append((answer, source))
+        return answers
 
-        Raises:
-            Conflict: the cluster does not exist any more.
-        """
-        found = self.plane.clusters([cluster_id])
+    def _journal_events(self, scope: _Scope) -> _SourceEvents:
+        return _SourceEvents([*of_journal(self.journal.records(), scope.cluster_id)])
+
+    def _cloudhsm_events(self, scope: _Scope) -> _SourceEvents:
+        recorded = self.use(AwsCloudTrail).of_service(scope.since, scope.until)
+        found = [event for event in recorded.events if is_about(event, scope.cluster_id, recorded.events)]
+        events = [of_trail(event, scope.cluster_id, EventSource.CLOUDTRAIL) for event in found]
+        return _SourceEvents(events, self._gap_remark(recorded, scope.since))
+
+    def _interfaces(self, scope: _Scope) -> _SourceEvents:
+        found = self.account.described([scope.cluster_id])
         if not found:
-            raise Conflict(f"{cluster_id} is gone", "its interfaces are unknown", "hsmctl cluster list")
-        names = list(_network_resources(found))
-        return _SourceEvents(
-            more_queries=[
-                _SourceQuery(EventSource.NETWORK, name, partial(self._resource_events, name, cluster_id, since, until))
-                for name in names
-            ]
-        )
+            raise Conflict(f"{scope.cluster_id} is gone", "its interfaces are unknown", "hsmctl cluster list")
+        return _SourceEvents(more_queries=self._network_queries(found[0]))
 
-    def _resource_events(self, name: str, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        recorded = self.use(AwsCloudTrail).of_resource(name, since, until)
+    def _network_queries(self, cluster: Cluster) -> list[_SourceQuery]:
+        """The queries about the interfaces of the cluster's HSMs and about their security group."""
+        names = (*(hsm.eni_id for hsm in cluster.hsms), cluster.security_group)
+        return [_SourceQuery(EventSource.NETWORK, name, partial(self._resource_events, name)) for name in names if name]
+
+    def _resource_events(self, name: str, scope: _Scope) -> _SourceEvents:
+        recorded = self.use(AwsCloudTrail).of_resource(name, scope.since, scope.until)
         # CloudHSM's own events about an interface are already in the list.
         found = [event for event in recorded.events if not event.read_only and event.service != "cloudhsm"]
-        happenings = [of_trail(event, cluster_id, EventSource.NETWORK) for event in found]
-        return _SourceEvents(happenings, self._gap_remark(recorded, since))
+        events = [of_trail(event, scope.cluster_id, EventSource.NETWORK) for event in found]
+        return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
-    def _stream_queries(self, cluster_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        names = self.use(AwsAuditLog).streams(cluster_id, since)
-        return _SourceEvents(
-            more_queries=[
-                _SourceQuery(EventSource.AUDIT, name, partial(self._stream_events, cluster_id, name, since, until))
-                for name in names
-            ]
-        )
+    def _streams(self, scope: _Scope) -> _SourceEvents:
+        names = self.use(AwsAuditLog).streams(scope.cluster_id, scope.since)
+        return _SourceEvents(more_queries=[self._stream_query(name) for name in names])
 
-    def _stream_events(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> _SourceEvents:
-        logged = self.use(AwsAuditLog).entries(cluster_id, hsm_id, since, until)
+    def _stream_query(self, hsm_id: str) -> _SourceQuery:
+        return _SourceQuery(EventSource.AUDIT, hsm_id, partial(self._stream_events, hsm_id))
+
+    def _stream_events(self, hsm_id: str, scope: _Scope) -> _SourceEvents:
+        logged = self.use(AwsAuditLog).entries(scope.cluster_id, hsm_id, scope.since, scope.until)
         remark = f"{logged.unreadable} events are not audit entries" if logged.unreadable else ""
         return _SourceEvents(list(of_stream(hsm_id, logged.entries, self.clock.now())), remark)
 
@@ -189,10 +201,3 @@ def _warning(event: CloudTrailEvent, now: datetime) -> str:
     tried = f", refused: {event.error}" if event.error else ""
     late = int(CLOUDTRAIL_DELAY.total_seconds() // 60)
     return f"{event.who} called {event.name} {minutes} min ago{tried} (reported by CloudTrail, up to {late} min late)"
-
-
-def _network_resources(clusters: Iterable[Cluster]) -> Iterator[str]:
-    for cluster in clusters:
-        yield from (hsm.eni_id for hsm in cluster.hsms if hsm.eni_id)
-        if cluster.security_group:
-            yield cluster.security_group

@@ -22,13 +22,13 @@ class UnfinishedWorkFinder(Service):
 
     def interrupted(self, every: Sequence[Operation] | None = None) -> list[Operation]:
         """The open operations of all accounts that no process is running."""
-        service = self.connection.operations
-        found = [each for each in (service.all() if every is None else every) if each.state is OperationState.OPEN]
+        operations = self.connection.operations
+        found = [each for each in (operations.all() if every is None else every) if each.state is OperationState.OPEN]
         # Operations that create clusters share a lock. Its holder runs the one that has written last.
         last = {each.plan.target: each for each in sorted(found, key=_written)}
-        idle = [each for each in found if last[each.plan.target] is not each or not service.running_by(each)]
+        idle = [each for each in found if last[each.plan.target] is not each or not operations.running_by(each)]
         # One that has ended between reading the journal and its lock was not interrupted.
-        again = {each.operation_id: each for each in service.all()} if idle else {}
+        again = {each.operation_id: each for each in operations.all()} if idle else {}
         return [each for each in idle if again.get(each.operation_id) == each]
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:

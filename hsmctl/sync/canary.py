@@ -53,7 +53,7 @@ class CanaryRun:
 class Canaries(Service):
     """Creates test keys and waits for their replication."""
 
-    def fly(self, replicas: Sequence[Replica], *, count: int, seconds: float) -> CanaryRun:
+    def run(self, replicas: Sequence[Replica], *, count: int, seconds: float) -> CanaryRun:
         """Create `count` test keys one after the other, each on another replica, and destroy them.
 
         Raises:
@@ -61,18 +61,18 @@ class Canaries(Service):
             Denied: the user has other keys; outside the lab a separate crypto user is needed.
         """
         with self.connection.locks.hold("canary"):
-            return self._run(replicas, count, seconds)
+            return self._test_keys(replicas, count, seconds)
 
-    def _run(self, replicas: Sequence[Replica], count: int, seconds: float) -> CanaryRun:
+    def _test_keys(self, replicas: Sequence[Replica], count: int, seconds: float) -> CanaryRun:
         ready = [replica for replica in replicas if not replica.absent]
         if not ready:
             raise Conflict("no test key created", "no replica can be read", "hsmctl hsm list")
         self._check_user(ready[0])
         cleared = tuple(self._destroy_leftovers(ready))
         makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]
-        flown = tuple([self._test_key(maker, ready, seconds) for maker in makers])
+        canaries = tuple([self._test_key(maker, ready, seconds) for maker in makers])
         left = tuple(name.label.decode() for name in self._leftovers(ready))
-        return CanaryRun(canaries=flown, cleared=cleared, left=left)
+        return CanaryRun(canaries=canaries, cleared=cleared, left=left)
 
     def _check_user(self, replica: Replica) -> None:
         """Refuse a user who has other keys, because a mistake could destroy them."""

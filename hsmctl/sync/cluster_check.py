@@ -13,17 +13,17 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.aws.metrics import Metrics
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import Role
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.known_problems import remember
+from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -40,11 +40,8 @@ from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
-    from hsmctl.state.rules.past_check import PastCheck
 
 _logger = logging.getLogger(__name__)
-_SPAN = timedelta(minutes=15)
-"""The period in which counts are read. HSMs report one value a minute, some minutes late."""
 _TRACE = timedelta(hours=24)
 """The period in which audit logs are searched for changes that an HSM missed."""
 _METRICS = (KEY_METRIC, USER_METRIC)
@@ -59,18 +56,9 @@ _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 class ClusterChecks(Service):
     """Checks clusters whose HSMs cannot be read one by one."""
 
-    def __init__(
-        self, connection: Connection, *, login: Callable[[], Login | None] | None = None, metrics: Metrics | None = None
-    ) -> None:
-        """By default the context's crypto user logs in, and each cluster's metrics are read by themselves."""
+    def __init__(self, connection: Connection, *, login: Callable[[], Login | None] | None = None) -> None:
         super().__init__(connection)
         self.login = login or connection.checking_login
-        self._metrics = metrics
-
-    @property
-    def metrics(self) -> Metrics:
-        """CloudWatch's metrics of HSMs."""
-        return self._metrics or self.use(AwsMetrics)
 
     def check_and_record(
         self,
@@ -94,11 +82,12 @@ class ClusterChecks(Service):
         levels: frozenset[EvidenceLevel],
         host: str | None = None,
         deadline: float | None = None,
+        metrics: RecentMetrics | None = None,
     ) -> CoverageReport:
         """Check a cluster with these levels of evidence.
 
         With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
-        the report uses the other.
+        the report uses the other. Checks of several clusters can share their `metrics`.
 
         Raises:
             Unreachable: nothing answered by the deadline.
@@ -109,17 +98,18 @@ class ClusterChecks(Service):
             moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _MOVING),
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
+        recent = metrics or RecentMetrics(self.connection, [cluster])
         anchors = cluster.hsm_type != _FIRST_TYPE
         parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
-            parts[EvidenceLevel.CONTROL] = lambda: self._control(evidence)
+            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, recent)
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             parts[EvidenceLevel.HOST] = lambda: self._host(evidence, levels, host, has_anchors=anchors)
         found = _joined(evidence, self._read(parts, deadline and self._earlier(deadline)))
         if EvidenceLevel.CONTROL not in levels:
             return judge(found)
         if _seems_silent(found):
-            found = self._more(self._with_health, found, deadline)
+            found = self._more(lambda known: _with_health(known, recent), found, deadline)
         report = judge(found)
         if any(_traceable(finding) for finding in report.findings):
             report = judge(self._more(self._traced, found, deadline))
@@ -146,15 +136,6 @@ class ClusterChecks(Service):
         outcomes = each(tuple(named), lambda name: parts[named[name]](), clock=self.clock, deadline=deadline)
         found = {named[name]: outcome for name, outcome in outcomes}
         return {level: found[level] for level in parts}
-
-    def _with_health(self, evidence: ClusterEvidence) -> ClusterEvidence:
-        """Add the HSMs that CloudWatch reports as unhealthy, if it can be read."""
-        try:
-            samples = self.metrics.samples(evidence.cluster_id, evidence.active, UNHEALTHY, _SPAN)
-        except HsmctlError as error:
-            _logger.info("%s was not read: %s", UNHEALTHY, error)
-            return evidence
-        return replace(evidence, unhealthy=tuple(name for name, value in latest(samples).items() if value))
 
     def _traced(self, evidence: ClusterEvidence) -> ClusterEvidence:
         """Add the changes that are missing in an HSM's audit log, if the logs can be read."""
@@ -198,16 +179,6 @@ class ClusterChecks(Service):
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
 
-    def _control(self, evidence: ClusterEvidence) -> ClusterEvidence:
-        """Add CloudWatch's counts of keys and users on each HSM."""
-        try:
-            read = self.metrics.samples
-            samples = {name: read(evidence.cluster_id, evidence.active, name, _SPAN) for name in _METRICS}
-        except HsmctlError as error:
-            return _failed(evidence, EvidenceLevel.CONTROL, error)
-        lasting = frozenset(name for name, found in samples.items() if differs_throughout(found))
-        return replace(evidence, counts={name: latest(found) for name, found in samples.items()}, lasting=lasting)
-
     def _host(
         self, evidence: ClusterEvidence, levels: frozenset[EvidenceLevel], host: str | None, *, has_anchors: bool
     ) -> ClusterEvidence:
@@ -231,6 +202,27 @@ class ClusterChecks(Service):
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
         return replace(evidence, as_user=login.user, keys=keys, total=total, enforcement=enforcement)
+
+
+def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
+    """Add CloudWatch's counts of keys and users on each HSM."""
+    metrics.read_ahead(_METRICS)
+    try:
+        samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
+    except HsmctlError as error:
+        return _failed(evidence, EvidenceLevel.CONTROL, error)
+    lasting = frozenset(name for name, found in samples.items() if differs_throughout(found))
+    return replace(evidence, counts={name: latest(found) for name, found in samples.items()}, lasting=lasting)
+
+
+def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
+    """Add the HSMs that CloudWatch reports as unhealthy, if it can be read."""
+    try:
+        samples = metrics.samples(UNHEALTHY, evidence.active)
+    except HsmctlError as error:
+        _logger.info("%s was not read: %s", UNHEALTHY, error)
+        return evidence
+    return replace(evidence, unhealthy=tuple(name for name, value in latest(samples).items() if value))
 
 
 def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[ClusterEvidence]]) -> ClusterEvidence:
@@ -257,8 +249,6 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
 
 def _past(report: CoverageReport, at: datetime) -> PastCheck:
     """The history entry of a check; it names the worst finding."""
-    from hsmctl.state.rules.past_check import PastCheck
-
     says = words(report.verdict, [finding.severity for finding in report.findings], partial=report.partial)
     worst = next((f": {finding.sentence}" for finding in report.findings), "")
     return PastCheck(

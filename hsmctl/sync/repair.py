@@ -6,18 +6,19 @@ cluster on hold, because the next HSM to be removed may be the one with the righ
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import replace
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
-from hsmctl.change.storage import Hold
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, crypto_user_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -26,8 +27,10 @@ from hsmctl.host.rules.user import FULL, Role, check_name
 from hsmctl.sync.holds import ClusterHolds
 from hsmctl.sync.rules.cluster_evidence import REPAIRABLE
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # it loads paramiko
     from hsmctl.host.io.cli_session import CliSession
+
+_HOLD_REASON = "HSMs disagree about a key"
 
 
 class RepairAction(StrEnum):
@@ -39,8 +42,29 @@ class RepairAction(StrEnum):
     CHECK_KEY = "check-key"
 
 
-T = TypeVar("T")
-_REPORTED = "HSMs disagree about a key"
+@dataclass(frozen=True, kw_only=True)
+class _ClusterInputs(Inputs):
+    cluster_id: str
+    host: str
+    """The client host; empty for the first that answers."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _KeyInputs(_ClusterInputs):
+    reference: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _AttributeInputs(_KeyInputs):
+    name: str
+    value: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _SharingInputs(_KeyInputs):
+    user: str
+    shared: str
+    """`yes`, or empty to stop sharing."""
 
 
 class KeyRepair(Service):
@@ -55,9 +79,10 @@ class KeyRepair(Service):
             RepairAction.CHECK_KEY: Runner(self._check),
         }
         runners = {action: replace(each, uses=crypto_user_uses) for action, each in runners.items()}
-        return Playbook(runners, self.use(ChangePreconditions).readers, self.use(ChangePreconditions).looking)
+        preconditions = self.use(ChangePreconditions)
+        return Playbook(runners, preconditions.readers, preconditions.looking)
 
-    def plan_attribute(self, cluster: Cluster, way: AdminAccess, key: str, name: str, value: str) -> Plan:
+    def plan_attribute(self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str) -> Plan:
         """Plan to set an attribute to the right value on every HSM.
 
         Raises:
@@ -67,21 +92,24 @@ class KeyRepair(Service):
         if value not in REPAIRABLE.get(name, ()):
             able = "; ".join(f"{each}={'|'.join(values)}" for each, values in REPAIRABLE.items())
             raise UsageError(f"{name}={value}", "that is not mended", f"possible values: {able}")
-        found = self._found(cluster, way, key)
+        found = self._repairable_key(cluster, access, key)
         if name not in found.differing:
             has = found.attributes.get(name, "no value")
             raise Conflict(f"{name} of {_named(found)}", f"the HSMs agree: {str(has).lower()}", "hsmctl key set")
         says = f"set {name} of {_named(found)} to {value} on every HSM"
-        step = self._step(way, RepairAction.SET_ATTRIBUTE, says, reference=found.reference, name=name, value=value)
-        return self._plan(cluster, way, found, step)
+        inputs = _AttributeInputs(
+            cluster_id=access.cluster_id, host=access.host, reference=found.reference, name=name, value=value
+        )
+        step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
+        return self._plan(cluster, access, found, step)
 
-    def plan_sharing(self, cluster: Cluster, way: AdminAccess, key: str, user: str, *, shared: bool) -> Plan:
+    def plan_sharing(self, cluster: Cluster, access: AdminAccess, key: str, user: str, *, shared: bool) -> Plan:
         """Plan to share a key with a user on every HSM, or on none.
 
         Raises:
             Conflict: As in `plan_attribute`.
         """
-        user, found = check_name(user), self._found(cluster, way, key)
+        user, found = check_name(user), self._repairable_key(cluster, access, key)
         if found.shared.get(user, FULL) == FULL:
             says = "with them" if user in found.shared else "not with them"
             raise Conflict(
@@ -91,18 +119,25 @@ class KeyRepair(Service):
             )
         what = "share" if shared else "stop sharing"
         says = f"{what} {_named(found)} with {user} on every HSM"
-        kept = "yes" if shared else ""
-        step = self._step(way, RepairAction.SHARE_KEY, says, reference=found.reference, user=user, shared=kept)
-        return self._plan(cluster, way, found, step)
+        inputs = _SharingInputs(
+            cluster_id=access.cluster_id,
+            host=access.host,
+            reference=found.reference,
+            user=user,
+            shared="yes" if shared else "",
+        )
+        step = Step(action=RepairAction.SHARE_KEY, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
+        return self._plan(cluster, access, found, step)
 
-    def _found(self, cluster: Cluster, way: AdminAccess, key: str) -> ReportedKey:
+    def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str) -> ReportedKey:
         """The one key with this label or key reference, if it can be repaired.
 
         Raises:
             Conflict: There is none, or several, or it is not on every HSM, or changing it needs approvals.
         """
         only = {"key-reference": key} if key.startswith("0x") else {"label": key}
-        keys = self._as_user(way.inputs, lambda session: session.keys(only)[0])
+        with self._session(access.cluster_id, access.host) as session:
+            keys, _ = session.keys(only)
         if len(keys) != 1:
             known = ", ".join(each.reference for each in keys) or "none"
             raise Conflict(f"key {key}", f"user {self._user()} sees {known}", "name the key by its reference, 0x…")
@@ -117,83 +152,72 @@ class KeyRepair(Service):
 
     def _hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "no HSM is removed until the hold is released"
-        self.use(ClusterHolds).put(step.inputs["cluster_id"], _REPORTED)
-        return {"hold": _REPORTED}
+        self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
+        return {"hold": _HOLD_REASON}
 
     def _held(self, step: Step, _: StepResults) -> StepResults | None:
-        return {"hold": _REPORTED} if self._holding(step.inputs["cluster_id"]) else None
+        return {"hold": _HOLD_REASON} if self._on_hold(_ClusterInputs.of(step.inputs).cluster_id) else None
 
-    def _holding(self, cluster_id: str) -> Hold | None:
-        return next((each for each in self.use(ClusterHolds).all() if each.cluster_id == cluster_id), None)
+    def _on_hold(self, cluster_id: str) -> bool:
+        return any(each.cluster_id == cluster_id for each in self.use(ClusterHolds).all())
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = step.inputs
+        inputs = _AttributeInputs.of(step.inputs)
         yield f"logging in as {self._user()}"
-        self._as_user(
-            inputs, lambda session: session.set_attribute(inputs["reference"], inputs["name"], inputs["value"])
-        )
+        with self._session(inputs.cluster_id, inputs.host) as session:
+            session.set_attribute(inputs.reference, inputs.name, inputs.value)
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = step.inputs
+        inputs = _SharingInputs.of(step.inputs)
         yield f"logging in as {self._user()}"
-
-        def act(session: CliSession) -> None:
-            change = session.share_key if inputs["shared"] else session.unshare_key
-            change(inputs["reference"], inputs["user"])
-
-        self._as_user(inputs, act)
+        with self._session(inputs.cluster_id, inputs.host) as session:
+            change = session.share_key if inputs.shared else session.unshare_key
+            change(inputs.reference, inputs.user)
         return {}
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Check that all HSMs have the same values for the key.
-
-        Raises:
-            Partial: They differ.
-        """
+        """Check that all HSMs have the same values for the key."""
+        inputs = _KeyInputs.of(step.inputs)
         yield "comparing the HSMs"
-        only = {"key-reference": step.inputs["reference"]}
-        for key in self._as_user(step.inputs, lambda session: session.keys(only)[0]):
+        with self._session(inputs.cluster_id, inputs.host) as session:
+            keys, _total = session.keys({"key-reference": inputs.reference})
+        for key in keys:
             wrong = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
             if wrong:
                 raise Partial(_named(key), f"HSMs still disagree: {', '.join(wrong)}", "hsmctl sync check --via login")
-        cluster_id = step.inputs["cluster_id"]
-        return {"key": step.inputs["reference"], "release": f"hsmctl sync hold release {cluster_id} --reason …"}
+        return {"key": inputs.reference, "release": f"hsmctl sync hold release {inputs.cluster_id} --reason …"}
 
-    def _as_user(self, inputs: Mapping[str, str], act: Callable[[CliSession], T]) -> T:
-        """Run `act` in a session of the crypto user.
-
-        Raises:
-            Denied: The context has no crypto user, or the login was refused.
-        """
+    @contextmanager
+    def _session(self, cluster_id: str, host: str) -> Iterator[CliSession]:
+        """A session of the context's crypto user on a client host."""
         login = self.connection.checking_login()
         if login is None:
             raise Denied("cannot log in to the cluster", "the context has no crypto user", "set its user and password")
         with (
-            self.connection.console.open(inputs["cluster_id"], inputs["host"] or None) as console,
+            self.connection.console.open(cluster_id, host or None) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
-            return act(session)
+            yield session
 
     def _user(self) -> str:
         login = self.connection.checking_login()
         return login.user if login else "nobody"
 
-    def _step(self, way: AdminAccess, action: str, says: str, effect: Effect = Effect.CHANGE, **inputs: str) -> Step:
-        return Step(
-            action=action, says=says, effect=effect, inputs={"cluster_id": way.cluster_id, "host": way.host, **inputs}
+    def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step) -> Plan:
+        hold = Step(
+            action=RepairAction.HOLD,
+            says=f"hold {cluster.cluster_id}: no HSM is removed",
+            effect=Effect.CHANGE,
+            inputs=_ClusterInputs(cluster_id=access.cluster_id, host=access.host).stored(),
         )
-
-    def _plan(self, cluster: Cluster, way: AdminAccess, key: ReportedKey, repair: Step) -> Plan:
-        hold = self._step(way, RepairAction.HOLD, f"hold {cluster.cluster_id}: no HSM is removed")
-        check = self._step(
-            way,
-            RepairAction.CHECK_KEY,
-            "check that all HSMs have the same values",
-            Effect.WAIT,
-            reference=key.reference,
+        check = Step(
+            action=RepairAction.CHECK_KEY,
+            says="check that all HSMs have the same values",
+            effect=Effect.WAIT,
+            inputs=_KeyInputs(cluster_id=access.cluster_id, host=access.host, reference=key.reference).stored(),
         )
-        first = () if self._holding(cluster.cluster_id) else (hold,)
+        first = () if self._on_hold(cluster.cluster_id) else (hold,)
         return Plan(
             title=f"repair {_named(key)}",
             region=cluster.region,
@@ -201,7 +225,7 @@ class KeyRepair(Service):
             made_at=self.clock.now(),
             cluster_id=cluster.cluster_id,
             steps=(*first, repair, check),
-            preconditions=self.use(ChangePreconditions).preconditions(way, ChangeEffects()),
+            preconditions=self.use(ChangePreconditions).preconditions(access, ChangeEffects()),
             noun="sync",
         )
 

@@ -12,9 +12,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
-from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
@@ -28,17 +27,22 @@ from hsmctl.sync.rules.confirmation import (
     differing_replicas,
     replicas_to_compare,
     standing,
+    with_new_keys,
     with_proofs,
 )
+from hsmctl.sync.rules.history import past, scope
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.proof import NONCE_BYTES, USED, USES_PER_SECOND, ProofPermission, refusals, refused, usable
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
+from hsmctl.token.signature_checks import Signatures
 
 if TYPE_CHECKING:
-    from hsmctl.token.signature_checks import Signatures
+    from hsmctl.token.io.ecdsa import SignatureVerifier
 
 _logger = logging.getLogger(__name__)
+MAX_READS = 3
+"""How often one check can read the same replica."""
 
 
 class ReplicaChecks(Service):
@@ -104,10 +108,7 @@ class ReplicaChecks(Service):
 
     def signatures(self, nonce: bytes) -> Signatures:
         """The verifier for proofs that were made with this nonce."""
-        from hsmctl.token.io.ecdsa import SignatureVerifier
-        from hsmctl.token.signature_checks import Signatures
-
-        return Signatures(SignatureVerifier(), nonce)
+        return Signatures(_verifier(), nonce)
 
     def check(
         self,
@@ -121,13 +122,22 @@ class ReplicaChecks(Service):
 
         With a nonce, the keys that may be used are used. `heard` is called with the first reading of each replica.
         """
-        return self._remembered(check_twice(self, replicas, seconds, nonce, heard))
+        logins = self.logins(replicas)
+        began = self.clock.monotonic()
+        deadline = began + seconds
+        run = _Check(self, replicas, logins, deadline, nonce)
+        fan = FanOut(replicas, lambda replica: run.read(replica, nonce), self.clock)
+        twice: frozenset[KeyOnReplica] = frozenset()
+        for moment in (began + seconds / 2, deadline):
+            for index, outcome in fan.outcomes(moment):
+                heard(reading := run.add_first(index, outcome))
+                if self.clock.monotonic() < moment:
+                    run.foresee(reading)
+            twice |= run.confirmed(twice)
+        return self._remembered(standing(run.report(), twice))
 
     def _remembered(self, report: Report) -> Report:
         """Mark new keys as healing and record the check. Without a history no key counts as new."""
-        from hsmctl.sync.rules.confirmation import with_new_keys
-        from hsmctl.sync.rules.history import past, scope
-
         now = self.clock.now()
         try:
             appeared = self.connection.history.appeared(scope(report)) if report.differences and self.grace else {}
@@ -145,12 +155,10 @@ class ReplicaChecks(Service):
         Raises:
             Unreachable: there is too little time to use all of them.
         """
-        from hsmctl.token.io.ecdsa import SignatureVerifier
-
         if self.permission.everything:
             return token.prove(nonce)
         untouched = token.prove(nonce, only=())
-        why = refusals(replica, untouched, self.permission, SignatureVerifier().certify)
+        why = refusals(replica, untouched, self.permission, _verifier().certify)
         allowed = usable(untouched) - set(why)
         needed = len(allowed) / USES_PER_SECOND
         if self.clock.monotonic() + needed > deadline:
@@ -162,56 +170,10 @@ class ReplicaChecks(Service):
         return refused(token.prove(nonce, allowed, USES_PER_SECOND), why)
 
 
-MAX_READS = 3
-"""How often one check can read the same replica."""
+def _verifier() -> SignatureVerifier:
+    from hsmctl.token.io.ecdsa import SignatureVerifier  # loads cryptography, which only proofs need
 
-
-class ReplicaReader(Protocol):
-    """Reads replicas; implemented by `ReplicaChecks`."""
-
-    @property
-    def clock(self) -> Clock:
-        """The clock for time limits."""
-        ...
-
-    def logins(self, replicas: Sequence[Replica]) -> Mapping[str, Login]:
-        """The login for each replica that can be read, by its name."""
-        ...
-
-    def read(self, replica: Replica, logins: Mapping[str, Login], deadline: float, nonce: bytes | None) -> Inventory:
-        """Read one replica.
-
-        Raises:
-            HsmctlError: why it could not be read.
-        """
-        ...
-
-    def signatures(self, nonce: bytes) -> Signatures:
-        """The verifier for proofs that were made with this nonce."""
-        ...
-
-
-def check_twice(
-    reader: ReplicaReader,
-    replicas: Sequence[Replica],
-    seconds: float,
-    nonce: bytes | None,
-    heard: Callable[[Reading], object],
-) -> Report:
-    """Read and compare replicas, and confirm every difference by a second reading."""
-    logins = reader.logins(replicas)
-    began = reader.clock.monotonic()
-    deadline = began + seconds
-    run = _Check(reader, replicas, logins, deadline, nonce)
-    fan = FanOut(replicas, lambda replica: run.read(replica, nonce), reader.clock)
-    twice: frozenset[KeyOnReplica] = frozenset()
-    for moment in (began + seconds / 2, deadline):
-        for place, outcome in fan.outcomes(moment):
-            heard(reading := run.add_first(place, outcome))
-            if reader.clock.monotonic() < moment:
-                run.foresee(reading)
-        twice |= run.confirmed(twice)
-    return standing(run.report(), twice)
+    return SignatureVerifier()
 
 
 class _Check:
@@ -219,7 +181,7 @@ class _Check:
 
     def __init__(
         self,
-        reader: ReplicaReader,
+        reader: ReplicaChecks,
         replicas: Sequence[Replica],
         logins: Mapping[str, Login],
         deadline: float,
@@ -246,26 +208,26 @@ class _Check:
             self._asked.append(replica)
         return self._reader.read(replica, self._logins, self._deadline, nonce)
 
-    def add_first(self, place: int, outcome: Outcome[Inventory]) -> Reading:
+    def add_first(self, index: int, outcome: Outcome[Inventory]) -> Reading:
         """Store the first result of a replica."""
         if isinstance(outcome, Ok) and self._signatures:
             self._uses += sum(key.proof is not None and key.proof.kind in USED for key in outcome.value.keys)
-        return self._store(place, outcome)
+        return self._store(index, outcome)
 
     def foresee(self, reading: Reading) -> None:
         """Verify the signatures of a reading while other replicas are still being read."""
         if self._signatures:
             self._signatures.foresee(reading)
 
-    def _store(self, place: int, outcome: Outcome[Inventory]) -> Reading:
+    def _store(self, index: int, outcome: Outcome[Inventory]) -> Reading:
         self._report = None
-        self._found[place] = Reading(self._replicas[place], outcome)
-        return self._found[place]
+        self._found[index] = Reading(self._replicas[index], outcome)
+        return self._found[index]
 
     def report(self) -> Report:
         """Compare the readings so far. A replica without an answer counts as unreadable."""
         if self._report is None:
-            found = [self._found.get(place, Reading(each, late(each))) for place, each in enumerate(self._replicas)]
+            found = [self._found.get(index, Reading(each, late(each))) for index, each in enumerate(self._replicas)]
             report = compare(self._signatures.settled(found) if self._signatures else found)
             self._report = replace(report, reads=len(self._asked), uses=self._uses)
         return self._report
@@ -281,23 +243,23 @@ class _Check:
         if not self._read_again(replicas_to_compare(report) - suspects) >= replicas_to_compare(report) - suspects:
             return frozenset()
         after = accusations(self.report())
-        return frozenset((name, place) for name, place in before & after if place in again)
+        return frozenset((name, index) for name, index in before & after if index in again)
 
-    def _read_again(self, places: Collection[int]) -> frozenset[int]:
+    def _read_again(self, indexes: Collection[int]) -> frozenset[int]:
         """Read replicas again. Returns the indexes of those that answered, or failed, in time."""
-        targets = sorted(places)
-        fan = FanOut([self._replicas[place] for place in targets], self.read, self._reader.clock)
+        targets = sorted(indexes)
+        fan = FanOut([self._replicas[index] for index in targets], self.read, self._reader.clock)
         seen = set()
         for number, outcome in fan.outcomes(self._deadline):
             if isinstance(outcome, Ok) or self._reader.clock.monotonic() < self._deadline:
-                place = targets[number]
-                self._store(place, self._with_first_proofs(place, outcome))
-                seen.add(place)
+                index = targets[number]
+                self._store(index, self._with_first_proofs(index, outcome))
+                seen.add(index)
         return frozenset(seen)
 
-    def _with_first_proofs(self, place: int, outcome: Outcome[Inventory]) -> Outcome[Inventory]:
+    def _with_first_proofs(self, index: int, outcome: Outcome[Inventory]) -> Outcome[Inventory]:
         """The new result with the proofs of the first one."""
-        before = self._found[place].outcome
+        before = self._found[index].outcome
         if isinstance(outcome, Ok) and isinstance(before, Ok):
             return Ok(with_proofs(outcome.value, before.value))
         return outcome

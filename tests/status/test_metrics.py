@@ -17,8 +17,8 @@ from support.world import CLUSTER, NOW, FakeClock, three_hsms
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.status.io.prometheus import PrometheusExporter
-from hsmctl.status.metrics import MetricsService
+from hsmctl.status.io.prometheus import serving, write_file
+from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
@@ -80,11 +80,11 @@ def test_a_scrape_is_answered_while_aws_is_slow(tmp_path: Path) -> None:
         first.set()
         return (stood(),)
 
-    service = MetricsService(clock=clock, regions=(RegionReader("", "eu", look),), environment="aws", seconds=3_600)
-    with PrometheusExporter().serve("127.0.0.1", 0, service.families) as address:
+    exporter = MetricsCollector(clock=clock, regions=(RegionReader("", "eu", look),), environment="aws", seconds=3_600)
+    with serving("127.0.0.1", 0, exporter.families) as address:
         assert "hsmctl_place_read" not in scraped(address)
-        service.collect()
-        collector = threading.Thread(target=service.collect)
+        exporter.collect()
+        collector = threading.Thread(target=exporter.collect)
         collector.start()
         clock.sleep(90)
         seen = scraped(address)
@@ -100,11 +100,11 @@ def test_a_silent_region_is_marked_as_not_read() -> None:
     def refuse() -> tuple[ClusterStatus, ...]:
         raise Unreachable("cloudhsm", "throttled")
 
-    service = MetricsService(
+    exporter = MetricsCollector(
         clock=FakeClock(), regions=(RegionReader("", "eu", refuse),), environment="aws", seconds=60
     )
-    assert service.collect().failures == 1
-    found = told(service.families())
+    assert exporter.collect().failures == 1
+    found = told(exporter.families())
     assert [value for _, value in found["hsmctl_place_read"].samples] == [0.0]
     assert "hsmctl_cluster_level" not in found
 
@@ -112,7 +112,7 @@ def test_a_silent_region_is_marked_as_not_read() -> None:
 def test_a_file_is_replaced_in_one_step_and_readable_for_everyone(tmp_path: Path) -> None:
     place = tmp_path / "hsmctl.prom"
     place.write_text("hsmctl_collections 1.0\n")
-    written = PrometheusExporter().write(place, families(MetricsCollection(collections=2), NOW))
+    written = write_file(place, families(MetricsCollection(collections=2), NOW))
     assert written == 2
     assert parsed(place.read_text())["hsmctl_collections"] == [({}, 2.0)]
     assert place.stat().st_mode & 0o777 == 0o644
@@ -121,10 +121,10 @@ def test_a_file_is_replaced_in_one_step_and_readable_for_everyone(tmp_path: Path
 
 def test_an_unusable_file_or_address_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError):
-        PrometheusExporter().write(tmp_path / "missing" / "hsmctl.prom", ())
+        write_file(tmp_path / "missing" / "hsmctl.prom", ())
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        with pytest.raises(Conflict), PrometheusExporter().serve("127.0.0.1", port, lambda: ()):
+        with pytest.raises(Conflict), serving("127.0.0.1", port, lambda: ()):
             pass
 
 
@@ -134,7 +134,7 @@ def test_any_cluster_name_is_a_label_that_prometheus_reads(name: str, tmp_path: 
     named = replace(standing, cluster=replace(standing.cluster, tags={"Name": name}))
     place = RegionMetrics(labels={"region": "eu-central-1"}, statuses=(named,))
     file = tmp_path / "hsmctl.prom"
-    PrometheusExporter().write(file, families(MetricsCollection(places=(place,), at=NOW), NOW))
+    write_file(file, families(MetricsCollection(places=(place,), at=NOW), NOW))
     (labels, _), *_ = parsed(file.read_text())["hsmctl_cluster_level"]
     assert labels["name"].startswith("a")
     assert labels["name"].isprintable()

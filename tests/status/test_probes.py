@@ -11,8 +11,9 @@ import pytest
 from support.world import CLUSTER, FakeClock, FakePlane, World, three_hsms
 
 from hsmctl.base.errors import Denied
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.status.batch_reader import SLOW_SECONDS, BatchReader
-from hsmctl.status.io.prometheus import PrometheusExporter
+from hsmctl.status.io.prometheus import serving
 from hsmctl.status.probes import Probes
 from hsmctl.status.region_collector import FORGET_SECONDS, Pacing, RegionCollector, RequestQuota
 from hsmctl.status.rules.targets import region_targets
@@ -25,9 +26,7 @@ LONG = 60
 def probes(**worlds):
     def collector(region, world):
         labels = {"environment": "lab", "context": "prod", "region": region}
-        return RegionCollector(
-            labels, lambda: BatchReader(world.hsmctl().use(StatusChecks), StatusOptions()), world.clock, 60
-        )
+        return RegionCollector(labels, lambda: BatchReader(world.hsmctl(), StatusOptions()), world.clock, 60)
 
     regions = [collector(*each) for each in worlds.items()]
     return closing(Probes(clock=FakeClock(), regions=regions, pacing=Pacing(FakeClock(), 10), exporters=()))
@@ -47,11 +46,12 @@ def deny(ids=()):
 
 def test_a_batch_has_the_findings_of_status_for_fewer_requests():
     world = World(plane=FakePlane(three_hsms(), replace(three_hsms(), cluster_id=OTHER)))
-    service, metrics, backups = world.hsmctl().use(StatusChecks), [], []
-    expected = {each.cluster.cluster_id: each.findings for each in service.look(StatusOptions())}
-    source = type("Source", (), {"samples_across": recorded(metrics, service.metrics.samples_across)})
+    connection, metrics, backups = world.hsmctl(), [], []
+    expected = {each.cluster.cluster_id: each.findings for each in connection.use(StatusChecks).look(StatusOptions())}
+    source = connection.outside[AwsMetrics]
+    source.samples_across = recorded(metrics, source.samples_across)
     world.plane.backups = recorded(backups, world.plane.backups)
-    reader = BatchReader(StatusChecks(service.connection, source), StatusOptions())
+    reader = BatchReader(connection, StatusOptions())
     for _ in range(2):
         assert {name: each.findings for name, each in reader.read([CLUSTER, OTHER]).items()} == expected
     assert (len(metrics), len(backups)) == (2 * 4, 2)
@@ -88,7 +88,7 @@ def test_probes_are_answered_from_memory_until_a_reading_fails_or_nobody_asks():
 
 
 def test_the_pages_over_http():
-    with probes(east=World()) as served, PrometheusExporter().serve("127.0.0.1", 0, served.families, served) as at:
+    with probes(east=World()) as served, serving("127.0.0.1", 0, served.families, served) as at:
 
         def page(path):
             with urlopen(f"http://{at[0]}:{at[1]}{path}", timeout=LONG) as answer:

@@ -16,7 +16,7 @@ from support.world import ACCOUNT, CLUSTER, NOW, REGION, FakePlane, World, lab_c
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.status.metrics import MetricsService
+from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.status import RegionReader
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 
@@ -96,9 +96,9 @@ def test_probes_leave_out_only_what_a_cluster_shows():
 def test_an_exporter_for_probes_serves_it_among_its_own_metrics():
     connection = started(World()).hsmctl()
     region = RegionReader("", REGION, tuple, lambda: connection.use(UnfinishedWorkFinder).beside_probes(60))
-    service = MetricsService(clock=connection.clock, regions=(region,), environment="aws", seconds=60)
-    service.collect()
-    assert [each.name for each in service.unfinished_families()] == ["hsmctl_finding_level", "hsmctl_unfinished_work"]
+    exporter = MetricsCollector(clock=connection.clock, regions=(region,), environment="aws", seconds=60)
+    exporter.collect()
+    assert [each.name for each in exporter.unfinished_families()] == ["hsmctl_finding_level", "hsmctl_unfinished_work"]
 
 
 def test_an_old_temporary_cluster_of_another_machine_is_named():

@@ -26,7 +26,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
 from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
-from hsmctl.status.commands.status import HOST, regions_of
+from hsmctl.status.commands.status import GRACE_SECONDS, HOST, regions_of
 from hsmctl.status.commands.systemd_units import print_units
 from hsmctl.status.commands.targets import (
     ADDRESS,
@@ -38,14 +38,11 @@ from hsmctl.status.commands.targets import (
     print_targets,
     probes_of,
 )
-from hsmctl.status.io.prometheus import PrometheusExporter
-from hsmctl.status.metrics import MetricsService
-from hsmctl.status.metrics_file import METRICS_FILE
+from hsmctl.status.io.prometheus import METRICS_FILE, serving, write_file
+from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.rules.metrics import MetricFamily
 from hsmctl.status.status import StatusOptions
 
-_GRACE = 0.5
-"""Extra seconds to evaluate the answers that arrived in time."""
 _SUFFIX = ".prom"
 
 
@@ -111,16 +108,16 @@ def serve_metrics(
     address, port = _parse_listen_address(listen)
     log = log_as_json().log if log_format == "json" else lambda _, text: session.out.say(text)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
-    service = _service(session, regions, contexts, options, clusters=not probe_only)
+    collector = _collector(session, regions, contexts, options, clusters=not probe_only)
     probes = probes_of(session, places_of(session, regions, contexts), options, exporters, every=every, rate=rate)
 
     def families() -> tuple[MetricFamily, ...]:
-        return *(service.unfinished_families() if probe_only else service.families()), *probes.families()
+        return *(collector.unfinished_families() if probe_only else collector.families()), *probes.families()
 
-    with _until_sigterm(), closing(probes), PrometheusExporter().serve(address, port, families, probes) as at:
+    with _until_sigterm(), closing(probes), serving(address, port, families, probes) as at:
         log(logging.INFO, f"metrics at http://{at[0]}:{at[1]}/metrics, collected every {every:g} s")
         for _ in _rounds(session.without_context.clock, every, count):
-            for text in _collect(service):
+            for text in _collect(collector):
                 log(logging.WARNING, text)
     return ExitCode.OK
 
@@ -155,9 +152,9 @@ def write_metrics(
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
     left = max(1.0, deadline - session.age())
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=left)
-    service = _service(session, regions, contexts, options)
-    found = service.collect()
-    series = PrometheusExporter().write(out, service.families())
+    collector = _collector(session, regions, contexts, options)
+    found = collector.collect()
+    series = write_file(out, collector.families())
     written = MetricsWritten(
         file=str(out),
         series=series,
@@ -166,7 +163,9 @@ def write_metrics(
         places=len(found.places),
     )
     code = ExitCode.OK if written.places_read == written.places else ExitCode.PARTIAL
-    return session.show(WRITE, written, warnings=service.unread, code=code if written.places_read else ExitCode.UNKNOWN)
+    return session.show(
+        WRITE, written, warnings=collector.unread, code=code if written.places_read else ExitCode.UNKNOWN
+    )
 
 
 noun = Noun(
@@ -182,15 +181,15 @@ noun = Noun(
 )
 
 
-def _service(
+def _collector(
     session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
-) -> MetricsService:
+) -> MetricsCollector:
     connection = session.connection
-    return MetricsService(
+    return MetricsCollector(
         clock=connection.clock,
         regions=regions_of(session, regions, contexts, options, clusters=clusters),
         environment=connection.context.kind,
-        seconds=options.seconds + _GRACE,
+        seconds=options.seconds + GRACE_SECONDS,
     )
 
 
@@ -204,10 +203,10 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
         clock.sleep(max(0.0, every - (clock.monotonic() - began)))
 
 
-def _collect(service: MetricsService) -> list[str]:
+def _collect(collector: MetricsCollector) -> list[str]:
     """Read all regions; returns what could not be read."""
-    service.collect()
-    return [*service.unread, *(f"unknown: {error}" for error in service.errors())]
+    collector.collect()
+    return [*collector.unread, *(f"unknown: {error}" for error in collector.errors())]
 
 
 def _parse_listen_address(text: str) -> tuple[str, int]:

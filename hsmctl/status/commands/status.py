@@ -43,6 +43,11 @@ _MARKS: Mapping[str, Mark] = {
 }
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
+GRACE_SECONDS = 0.5
+"""Extra seconds to evaluate the answers that arrived in time."""
+_TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
+_NOT_ASKED = "not asked: users, quorum and trust anchors on client hosts; --host asks"
+_KEYS_NOT_ASKED = "not asked: values and attributes of keys; hsmctl sync check asks"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,28 +133,24 @@ class StatusShown:
     unfinished: tuple[UnfinishedRow, ...] = ()
 
 
-_NOT_ASKED = "not asked: users, quorum and trust anchors on client hosts; --host asks"
-_KEYS_NOT_ASKED = "not asked: values and attributes of keys; hsmctl sync check asks"
-
-
-def document(surveyed: Sequence[RegionStatus], *, host: bool) -> StatusShown:
+def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
     """Convert the answers of the regions for output; `host` says whether client hosts were asked."""
-    rows = [(each.region, one) for each in surveyed if isinstance(each.outcome, Ok) for one in each.outcome.value]
+    rows = [(each.region, one) for each in results if isinstance(each.outcome, Ok) for one in each.outcome.value]
     order = list(StatusSeverity)
     rows.sort(key=lambda row: order.index(row[1].severity))
     unread = tuple(
         UnreadRegionRow(place=str(each.region), why=str(each.error), hint=each.error.hint or None)
-        for each in surveyed
+        for each in results
         if each.error
     )
-    work = [(each.region, one) for each in surveyed for one in each.unfinished]
+    work = [(each.region, one) for each in results for one in each.unfinished]
     others = [one.severity for _, one in work]
     found = [*(finding.severity for _, one in rows for finding in one.findings), *others]
     counts = {str(severity): found.count(severity) for severity in StatusSeverity}
     worst = min([*(one.severity for _, one in rows), *others], key=order.index, default=StatusSeverity.OK)
     if unread and worst not in (StatusSeverity.CRITICAL, StatusSeverity.UNKNOWN):
         worst = StatusSeverity.UNKNOWN
-    errors = [each.error for each in surveyed if each.error]
+    errors = [each.error for each in results if each.error]
     code = exit_code([one for _, one in rows], errors)
     if others and code in (ExitCode.OK, ExitCode.PARTIAL):
         code = ExitCode.NO if StatusSeverity.WARNING in others else ExitCode.PARTIAL
@@ -262,9 +263,6 @@ def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
         *(Column(title=topic.upper(), cell=_cell(topic)) for topic in _TOPIC_COLUMNS),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
-
-
-_TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
 
 
 def _hsms(row: ClusterStatusRow) -> str:
@@ -414,9 +412,9 @@ def noun(
     except UsageError:
         _say_unfinished(session, left)
         raise
-    surveyed = read_regions(readers, session.without_context.clock, left + _GRACE)
-    shown = document(surveyed, host=host)
-    names = dict.fromkeys(each.region.name for each in surveyed)
+    results = read_regions(readers, session.without_context.clock, left + GRACE_SECONDS)
+    shown = document(results, host=host)
+    names = dict.fromkeys(each.region.name for each in results)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
 
 
@@ -428,10 +426,6 @@ def _say_unfinished(session: Session, seconds: float) -> None:
                 session.out.say(f"{each.says}: {each.fix}")
 
 
-_GRACE = 0.5
-"""Extra seconds to evaluate the answers that arrived in time."""
-
-
 def regions_of(
     session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
 ) -> list[RegionReader]:
@@ -441,20 +435,16 @@ def regions_of(
     """
     connections = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.connection}
     wanted = split_names(regions)
-    places = []
+    readers = []
     for name, connection in connections.items():
         for region in connection.aws.regions() if wanted == [ALL] else wanted or [""]:
             there = session.in_region(connection, region) if region else connection
-            service = there.use(StatusChecks)  # made here, not in the worker thread
+            account = there.account  # made here, not in the worker threads
+            if session.reads_once:
+                account.keep_answers()
+            finder = there.use(UnfinishedWorkFinder)
+            look = partial(there.use(StatusChecks).look, options) if clusters else partial(tuple, ())
+            unfinished = partial(finder.read if clusters else finder.beside_probes, options.seconds)
             flags = [*(("--context", name) if name else ()), *(("--region", region) if region else ())]
-            look, unfinished = (
-                partial(service.look, options),
-                partial(service.use(UnfinishedWorkFinder).read, options.seconds),
-            )
-            if not clusters:
-                look, unfinished = (
-                    partial(tuple, ()),
-                    partial(service.use(UnfinishedWorkFinder).beside_probes, options.seconds),
-                )
-            places.append(RegionReader(name, service.plane.region, look, unfinished, shlex.join(flags)))
-    return places
+            readers.append(RegionReader(name, account.region, look, unfinished, shlex.join(flags)))
+    return readers

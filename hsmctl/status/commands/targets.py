@@ -6,12 +6,12 @@ import re
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import indented
+from hsmctl.base.settings import Settings
 from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.verb import verb
@@ -20,10 +20,7 @@ from hsmctl.status.commands.monitoring_files import OUT, show_file
 from hsmctl.status.probes import Probes
 from hsmctl.status.region_collector import Pacing, RegionCollector, RequestQuota
 from hsmctl.status.rules.targets import BATCH
-from hsmctl.status.status import StatusChecks, StatusOptions
-
-if TYPE_CHECKING:
-    from hsmctl.base.settings import Settings
+from hsmctl.status.status import StatusOptions
 
 ADDRESS = "127.0.0.1:9555"
 RATE = 10
@@ -118,7 +115,7 @@ def exporter_addresses(text: str | None) -> tuple[str, ...]:
 
 def _paced_reader(session: Session, place: Settings, options: StatusOptions, pacing: Pacing) -> BatchReader:
     connection, context = session.connected(place), place.context
-    reader = BatchReader(connection.use(StatusChecks), options)
+    reader = BatchReader(connection, options)
 
     def wait(service: str) -> None:
         pacing.wait(RequestQuota(context.account_id or reader.account, context.region or "", service))

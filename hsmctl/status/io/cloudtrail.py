@@ -30,7 +30,7 @@ _IDS = re.compile(r"\b(?:cluster|hsm|backup|eni|sg|subnet|cks)-[0-9a-z]+\b|arn:[
 
 
 class AwsCloudTrail(Service):
-    """status.ports.Trail over cloudtrail:LookupEvents."""
+    """Reads events with cloudtrail:LookupEvents, by default in the context's region."""
 
     def __init__(self, connection: Connection, region: str | None = None, pages: int = _MAX_PAGES) -> None:
         super().__init__(connection)
@@ -51,12 +51,7 @@ class AwsCloudTrail(Service):
         return self._lookup("EventSource", "kms.amazonaws.com", since, until)
 
     def of_resource(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
-        """The events that name a resource, such as an interface or a security group.
-
-        Raises:
-            Denied: as for `of_service`.
-            Unreachable: as for `of_service`.
-        """
+        """The events that name a resource, such as an interface or a security group."""
         return self._lookup("ResourceName", name, since, until)
 
     def _lookup(self, key: str, value: str, since: datetime, until: datetime) -> CloudTrailEvents:

@@ -7,9 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Conflict
-from hsmctl.base.output_files import write_output
-from hsmctl.status.metrics_file import METRICS_FILE
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.status.probes import WAITING, Probes
 from hsmctl.status.rules.metrics import MetricFamily
 
@@ -17,40 +16,42 @@ if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry, Metric
 
 
-class PrometheusExporter:
-    """status.ports.Exporter."""
+METRICS_FILE = FileKind(earlier=rb"(#[^\n]*\n)*(# HELP )?hsmctl_", mode=0o644, failure=UsageError)
+"""The file for the node exporter, which runs as another user."""
 
-    @contextmanager
-    def serve(
-        self, address: str, port: int, read: Callable[[], Sequence[MetricFamily]], probes: Probes | None = None
-    ) -> Iterator[tuple[str, int]]:
-        """Serve metrics until the context ends; each scrape gets what `read` returns. Yields the address and port.
 
-        Raises:
-            Conflict: the address is in use, or this machine does not have it.
-        """
-        from prometheus_client import make_wsgi_app
+@contextmanager
+def serving(
+    address: str, port: int, read: Callable[[], Sequence[MetricFamily]], probes: Probes | None = None
+) -> Iterator[tuple[str, int]]:
+    """Serve metrics until the context ends; each scrape gets what `read` returns. Yields the address and port.
 
-        from hsmctl.status.io.metrics_server import ProbePages, metrics_server
+    Raises:
+        Conflict: the address is in use, or this machine does not have it.
+    """
+    from prometheus_client import make_wsgi_app
 
-        own = make_wsgi_app(_registry(read))
-        try:
-            server = metrics_server(address, port, ProbePages(probes, _exposition, own) if probes else own)
-        except OSError as error:
-            why = error.strerror or str(error)
-            raise Conflict(f"{address}:{port}", why, "--listen 127.0.0.1:9555, or another port") from error
-        server.connections += WAITING if probes else 0
-        with server.running():
-            yield str(server.server_address[0]), server.server_port
+    from hsmctl.status.io.metrics_server import ProbePages, metrics_server
 
-    def write(self, path: Path, families: Sequence[MetricFamily]) -> int:
-        """Write a file that everyone can read, in one step; returns the number of series.
+    own = make_wsgi_app(_registry(read))
+    try:
+        server = metrics_server(address, port, ProbePages(probes, _exposition, own) if probes else own)
+    except OSError as error:
+        why = error.strerror or str(error)
+        raise Conflict(f"{address}:{port}", why, "--listen 127.0.0.1:9555, or another port") from error
+    server.connections += WAITING if probes else 0
+    with server.running():
+        yield str(server.server_address[0]), server.server_port
 
-        Raises:
-            UsageError: the file cannot be written.
-        """
-        write_output(path, METRICS_FILE, _exposition(families))
-        return sum(len(family.samples) for family in families)
+
+def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
+    """Write a file that everyone can read, in one step; returns the number of series.
+
+    Raises:
+        UsageError: the file cannot be written.
+    """
+    write_output(path, METRICS_FILE, _exposition(families))
+    return sum(len(family.samples) for family in families)
 
 
 class _Collector:

@@ -49,7 +49,7 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
     if connection.context.kind is not ContextKind.LAB and not connection.context.canary:
         raise Denied("sync canary", "the context does not allow test keys", "set canary = true in the context")
     session.check_account(cluster)
-    found = connection.use(Canaries).fly(session.replicas(cluster), count=count, seconds=deadline)
+    found = connection.use(Canaries).run(session.replicas(cluster), count=count, seconds=deadline)
     answer = _document(found)
     return session.show(CANARY, answer, code=answer.exit)
 

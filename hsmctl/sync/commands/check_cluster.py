@@ -130,23 +130,24 @@ def check_evidence(
         Unreachable: no answer within the time limit.
     """
     connection = session.connection
-
-    def find() -> Cluster:
-        session.check_account(cluster)
-        return connection.account.only(cluster)
-
     if seconds is None:
         with ended_after(_MOST_SECONDS):
-            found = find()
+            found = find_cluster(session, cluster)
             report = connection.use(ClusterChecks).check_and_record(found, asked, wanted.client)
     else:
         until = connection.clock.monotonic() + seconds - session.age()
-        found = within(find, "the cluster", clock=connection.clock, deadline=until)
+        found = within(lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until)
         report = connection.use(ClusterChecks).check_and_record(found, asked, wanted.client, until)
     code = report.exit_code
     if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
     return session.show(COVERAGE, _document(report, asked, connection.aws.requests), region=found.region, code=code)
+
+
+def find_cluster(session: Session, cluster: str | None) -> Cluster:
+    """The named or the only cluster, after a check of the account."""
+    session.check_account(cluster)
+    return session.connection.account.only(cluster)
 
 
 def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], requests: int) -> Coverage:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import click
 
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
@@ -22,7 +20,6 @@ from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.run_check import checked
-from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.cluster_settings import ClusterSettings, ComparedSetting, compare_settings, settings_of
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.difference import Difference, compare_sides, grade
@@ -121,9 +118,9 @@ def _of_side(reading: Reading, name: str) -> bool:
 
 def _cluster(side: Sequence[Reading]) -> str:
     """The id of the cluster that this side is; empty if it is one HSM or another token."""
-    realms = {each.replica.cluster_id for each in side}
+    cluster_ids = {each.replica.cluster_id for each in side}
     alone = len(side) == 1 and side[0].replica.name.startswith("hsm-")
-    return realms.pop() if len(realms) == 1 and not alone else ""
+    return cluster_ids.pop() if len(cluster_ids) == 1 and not alone else ""
 
 
 def _facts(
@@ -133,35 +130,22 @@ def _facts(
     first, second = map(_cluster, sides)
     if not (first and second):
         return (), ()
-    connection = session.connection
-    ask = connection.account.cluster, connection.use(ClusterChecks).policies
-    return compared((first, second), *ask, clock=connection.clock, seconds=seconds)
+    connection, warnings = session.connection, list[str]()
+    settings: dict[str, ClusterSettings] = {first: {}, second: {}}
 
+    def read(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
+        cluster = connection.account.cluster(cluster_id)
+        policies = connection.use(ClusterChecks).policies(cluster)
+        return settings_of(cluster, policies), tuple(policies.failures.values())
 
-def compared(
-    ids: tuple[str, str],
-    show: Callable[[str], Cluster],
-    policies: Callable[[Cluster], ClusterEvidence],
-    *,
-    clock: Clock,
-    seconds: float,
-) -> tuple[tuple[ComparedSetting, ...], tuple[str, ...]]:
-    """Compare two clusters; returns the facts, and warnings about unknown ones. `seconds` is the time limit."""
-    sides: dict[str, ClusterSettings] = {each_id: {} for each_id in ids}
-    warnings: list[str] = []
-
-    def ask(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
-        cluster = show(cluster_id)
-        told = policies(cluster)
-        return settings_of(cluster, told), tuple(told.failures.values())
-
-    for cluster_id, outcome in each(tuple(sides), ask, clock=clock, deadline=clock.monotonic() + seconds):
+    deadline = connection.clock.monotonic() + seconds
+    for cluster_id, outcome in each(tuple(settings), read, clock=connection.clock, deadline=deadline):
         if isinstance(outcome, Failed):
             warnings.append(f"{cluster_id}: {outcome.error}")
         else:
-            sides[cluster_id], why = outcome.value
+            settings[cluster_id], why = outcome.value
             warnings += [f"{cluster_id}: {reason}" for reason in why]
-    return compare_settings(sides[ids[0]], sides[ids[1]]), tuple(warnings)
+    return compare_settings(settings[first], settings[second]), warnings
 
 
 def _document(found: Difference, sides: Sequence[Sequence[Reading]], known: Sequence[ComparedSetting]) -> SyncDiff:

@@ -61,23 +61,23 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, deadline: f
     """
     clusters = _clusters(session, (deadline - session.age()) / 2)  # first, because a frozen HSM uses all the time
     report = checked(session, cluster, (), deadline, spent=session.age())
-    found = write(file.absolute(), report, _made(session, cluster, report, clusters), names=with_names)
+    found = write(file.absolute(), report, _facts(session, cluster, report, clusters), names=with_names)
     written = SyncEvidence(
         file=str(file), sha256=found.sha256, verdict=report.verdict, keys=found.keys, names=with_names
     )
     return session.show(EVIDENCE, written)
 
 
-def _made(session: Session, cluster: str | None, report: Report, clusters: Sequence[Cluster]) -> EvidenceFacts:
+def _facts(session: Session, cluster: str | None, report: Report, clusters: Sequence[Cluster]) -> EvidenceFacts:
     """The facts that the file contains besides the report."""
     connection = session.connection
     now = connection.clock.now()
-    realms = {reading.replica.cluster_id for reading in report.readings} | ({cluster} if cluster else set())
+    cluster_ids = {reading.replica.cluster_id for reading in report.readings} | ({cluster} if cluster else set())
     return EvidenceFacts(
         at=now,
         environment=connection.context.kind,
         region=connection.context.region or "",
-        clusters=tuple(each for each in clusters if each.cluster_id in realms),
+        clusters=tuple(each for each in clusters if each.cluster_id in cluster_ids),
         history=connection.history.checks(None, now - HISTORY),
     )
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -13,9 +12,9 @@ from hsmctl.base.text_format import instant
 from hsmctl.change.storage import Hold
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
+from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import View, list_view
 from hsmctl.sync.holds import ClusterHolds
 
 
@@ -65,23 +64,17 @@ def _row(hold: Hold) -> HoldRow:
     return HoldRow(cluster=hold.cluster_id, reason=hold.reason, set_at=hold.set_at, set_by=hold.set_by)
 
 
-def _lines(holds: Sequence[HoldRow], page: Page) -> list[str]:
-    columns: tuple[Column[HoldRow], ...] = (
+LIST = list_view(
+    "sync.hold.list@1",
+    HoldRow,
+    (
         Column(title="", cell=lambda _: Mark.ATTENTION.glyph),
         Column(title="CLUSTER", cell=lambda row: row.cluster),
         Column(title="SINCE", cell=lambda row: instant(row.set_at)),
         Column(title="BY", cell=lambda row: row.set_by),
         Column(title="REASON", cell=lambda row: row.reason, shrinks=True),
-    )
-    return table(columns, holds, wide=page.wide, width=page.width)
-
-
-LIST: View[tuple[HoldRow, ...]] = View(
-    schema="sync.hold.list@1",
-    document=tuple[HoldRow, ...],
-    lines=_lines,
-    names=lambda holds: [row.cluster for row in holds],
-    items=lambda holds: holds,
+    ),
+    lambda row: row.cluster,
     nothing="no cluster is on hold",
 )
 SET: View[HoldRow] = View(

@@ -57,12 +57,12 @@ def repair_key(
         raise UsageError(f"--set {setting}", "not of the form NAME=VALUE", "--set wrap=true")
 
     def plan() -> Plan:
-        reach = AdminOptions(cluster=cluster, client=client, admin="", admin_key="", bundle="")
-        found, way = reach.found(session)
+        admin = AdminOptions(cluster=cluster, client=client, admin="", admin_key="", bundle="")
+        found, access = admin.found(session)
         repair = session.connection.use(KeyRepair)
         if setting is not None:
-            return repair.plan_attribute(found, way, key, name, value)
-        return repair.plan_sharing(found, way, key, share or unshare or "", shared=share is not None)
+            return repair.plan_attribute(found, access, key, name, value)
+        return repair.plan_sharing(found, access, key, share or unshare or "", shared=share is not None)
 
     return run_change(session, options, plan)
 

@@ -9,7 +9,6 @@ from typing import TypeVar
 
 import click
 
-from hsmctl.aws.cluster import Cluster
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.fanout import within
@@ -24,7 +23,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.check_cluster import EVIDENCE_MARKS, EvidenceOptions, levels
+from hsmctl.sync.commands.check_cluster import EVIDENCE_MARKS, EvidenceOptions, find_cluster, levels
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
@@ -38,13 +37,9 @@ def cluster_checks(
     """Checks a cluster at each call, each time within this limit."""
     connection = session.connection
 
-    def find() -> Cluster:
-        session.check_account(cluster)
-        return connection.account.only(cluster)
-
     def check() -> CoverageReport:
         until = connection.clock.monotonic() + seconds
-        found = within(find, "AWS", clock=connection.clock, deadline=until)
+        found = within(lambda: find_cluster(session, cluster), "AWS", clock=connection.clock, deadline=until)
         return connection.use(ClusterChecks).check_and_record(found, asked, deadline=until)
 
     return check

@@ -31,7 +31,7 @@ def logged(sequence: int, opcode: str, *, seconds: float = 0, user: str = "", co
 
 @dataclass
 class FakeTrail:
-    """status.ports.Trail."""
+    """Stands in for AwsCloudTrail."""
 
     events: list[CloudTrailEvent] = field(default_factory=list)
     error: HsmctlError | None = None
@@ -54,7 +54,7 @@ class FakeTrail:
 
 @dataclass
 class FakeAuditLog:
-    """status.ports.AuditLog."""
+    """Stands in for AwsAuditLog."""
 
     logs: dict[str, list[AuditEntry]] = field(default_factory=dict)
     errors: dict[str, HsmctlError] = field(default_factory=dict)

@@ -1,0 +1,52 @@
+"""The recent CloudWatch values of the HSMs of some clusters, with one read for each metric."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import timedelta
+from threading import Lock
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.metrics import Samples
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import FanOut
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.connection import Connection
+
+_SPAN = timedelta(minutes=15)
+"""The period that is read. HSMs report one value a minute, some minutes late."""
+
+
+class RecentMetrics:
+    """Serves one check: the first question about a metric reads it for every active HSM, and the answer is kept."""
+
+    def __init__(self, connection: Connection, clusters: Sequence[Cluster]) -> None:
+        self._connection = connection
+        self._hsms = {hsm.hsm_id: cluster.cluster_id for cluster in clusters for hsm in cluster.active_hsms}
+        self._locks: dict[str, Lock] = {}
+        self._answers: dict[str, Samples | HsmctlError] = {}
+
+    def read_ahead(self, metrics: Sequence[str]) -> None:
+        """Start to read these metrics, all at once."""
+        FanOut(metrics, self._answer, self._connection.clock)
+
+    def samples(self, metric: str, hsm_ids: Sequence[str]) -> Samples:
+        """The values of a metric of these HSMs, oldest first.
+
+        Raises:
+            Denied: IAM does not allow cloudwatch:GetMetricData.
+            Unreachable: CloudWatch did not answer.
+        """
+        answer = self._answer(metric)
+        if isinstance(answer, HsmctlError):
+            raise answer
+        return {name: answer[name] for name in hsm_ids if name in answer}
+
+    def _answer(self, metric: str) -> Samples | HsmctlError:
+        with self._locks.setdefault(metric, Lock()):
+            if metric not in self._answers:
+                try:
+                    self._answers[metric] = self._connection.use(AwsMetrics).samples_across(self._hsms, metric, _SPAN)
+                except HsmctlError as error:
+                    self._answers[metric] = error
+            return self._answers[metric]
