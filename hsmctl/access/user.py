@@ -357,9 +357,6 @@ class UserAccounts(AdminPlans):
         return password
 
 
-UserSteps = UserAccounts
-
-
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:
     """The steps for the first problem of the user. They repair the others as well."""
     if Trouble.ROLE in user.troubles and role is not None:

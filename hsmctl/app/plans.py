@@ -43,6 +43,13 @@ def playbook_of(connection: Connection, noun: str) -> Playbook:
     return replace(found, surroundings=connection.surroundings)
 
 
+def read_ahead(connection: Connection) -> None:
+    """Start to read who changed clusters lately, for `with_warnings`."""
+    from hsmctl.status.timeline import Timelines
+
+    connection.use(Timelines).read_ahead()
+
+
 def with_warnings(connection: Connection, plan: Plan) -> Plan:
     """The plan with warnings about recent changes of others, and about the services that it can stop."""
     from hsmctl.integration.rules.deletion_warnings import with_service_warnings

@@ -11,7 +11,7 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.app.plans import playbook_of, read_ahead, with_warnings
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -170,7 +170,13 @@ def run(
         service=next((word.upper() for word in arguments if word in NOUNS), "HSMCTL"),
     )
     session = Session(
-        playbook=playbook_of, with_warnings=with_warnings, out=out, connect=connect, environ=environ, age=age
+        playbook=playbook_of,
+        with_warnings=with_warnings,
+        read_ahead=read_ahead,
+        out=out,
+        connect=connect,
+        environ=environ,
+        age=age,
     )
     try:
         code = _invoke(arguments, session)

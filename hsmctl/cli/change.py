@@ -67,10 +67,13 @@ def run_change(
     options: ChangeOptions,
     make: Callable[[], Plan],
     finish: Callable[[Plan, Iterator[Event]], int] | None = None,
+    *,
+    reads_ahead: bool = False,
 ) -> int:
     """Make a plan, show it, ask for confirmation if it cannot be undone, run it, and show the result.
 
-    `finish` runs the operation and shows the result, for a command with an answer of its own.
+    `finish` runs the operation and shows the result, for a command with an answer of its own. With `reads_ahead`, for
+    plans that are surely about a cluster, what its warnings need is read while the plan is made.
 
     Raises:
         Denied: the context does not allow changes, or the credentials belong to another account.
@@ -78,6 +81,8 @@ def run_change(
         UsageError: it was not confirmed.
     """
     begin(session, options)
+    if reads_ahead:
+        session.read_ahead(session.connection)
     connection, plan = session.connection, make()
     if session.hand_over is not None:
         session.hand_over(plan)

@@ -49,6 +49,8 @@ class Session:
     """Adds what other areas have to say about a plan."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
     """Finds the names of a kind that begin with a text, for the shell."""
+    read_ahead: Callable[[Connection], None] = lambda _: None
+    """Starts the reads that `with_warnings` needs for a plan about a cluster."""
     connect: Connect | None = None
     """Creates the connection; None creates the real one."""
     age: Callable[[], float] = lambda: 0.0

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-
-from hsmctl.aws.cluster import Cluster
 from hsmctl.change.operations import Playbook
-from hsmctl.change.rules.event import Event
-from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.safety_checks import SafetyChecks
@@ -20,11 +15,3 @@ class ClusterSteps(Service):
     def playbook(self) -> Playbook:
         """How to run them."""
         return Playbook({**self.use(Clusters).runners(), **self.use(Hsms).runners()}, self.use(SafetyChecks).readers())
-
-    def plan_add_hsms(self, cluster: Cluster, zones: Sequence[str]) -> Plan:
-        """See `Hsms.plan_add`."""
-        return self.use(Hsms).plan_add(cluster, zones, {})
-
-    def apply(self, plan: Plan) -> Iterator[Event]:
-        """Run a plan with this playbook."""
-        return self.connection.operations.apply(plan, self.playbook())

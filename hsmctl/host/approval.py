@@ -45,11 +45,6 @@ class AdminAccess(Inputs):
     bundle: str = ""
     """The bundle file for approvals, if they are needed."""
 
-    @property
-    def inputs(self) -> dict[str, str]:
-        """The inputs for a step of a plan."""
-        return self.stored()
-
     def step(self, action: str, says: str, effect: Effect = Effect.CHANGE, *own: Inputs, **texts: str) -> Step:
         """A step that the admin runs through the client host, with the inputs of its kind beside these."""
         inputs = {name: text for each in (self, *own) for name, text in each.stored().items()}

@@ -74,7 +74,7 @@ class WhatIfs(Service):
             return lambda cluster, seconds: tuple(
                 connection.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds)
             )
-        check = ClusterChecks(connection, login=lambda: login).check
+        check = self.use(ClusterChecks).check
         levels = frozenset(EvidenceLevel if login else [EvidenceLevel.CONTROL])
         return lambda cluster, seconds: check(cluster, levels, None, connection.clock.monotonic() + seconds).evidence
 

@@ -19,7 +19,7 @@ from hsmctl.base.fanout import each
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.safety_checks import UNHEALTHY
-from hsmctl.connection import Connection, Service
+from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.known_problems import remember
@@ -36,7 +36,6 @@ from hsmctl.sync.rules.cluster_evidence import (
 from hsmctl.sync.rules.cluster_findings import differs_throughout, latest
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge, words
 from hsmctl.sync.rules.known_problems import seen_in
-from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -55,10 +54,6 @@ _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 class ClusterChecks(Service):
     """Checks clusters whose HSMs cannot be read one by one."""
-
-    def __init__(self, connection: Connection, *, login: Callable[[], Login | None] | None = None) -> None:
-        super().__init__(connection)
-        self.login = login or connection.checking_login
 
     def check_and_record(
         self,
@@ -155,7 +150,8 @@ class ClusterChecks(Service):
     def policies(self, cluster: Cluster) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
 
-        Only a logged-in user can read whether mTLS is enforced, so it is unknown if the context has no crypto user.
+        Only a logged-in user can read whether mTLS is enforced, so it is unknown if the context has no crypto user,
+        or if its password would have to be typed.
         """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms)
@@ -171,7 +167,7 @@ class ClusterChecks(Service):
     def _enforcement(self, evidence: ClusterEvidence, console: CliConsole) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
-            login = self.login()
+            login = self.connection.stored_login()
             if login is None:
                 return _failed(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
             with console.login(login, Role.CRYPTO_USER) as session:
@@ -193,7 +189,7 @@ class ClusterChecks(Service):
     def _keys(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
         """Add the keys that the crypto user can see, and whether mTLS is enforced."""
         try:
-            login = self.login()
+            login = self.connection.checking_login()
             if login is None:
                 return evidence
             with console.login(login, Role.CRYPTO_USER) as session:

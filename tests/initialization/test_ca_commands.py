@@ -12,7 +12,7 @@ from cryptography import x509
 from support.command_run import Ran
 from support.initialization.certificates import csr, tampered
 from support.initialization.initialization_world import CUSTOMER, OTHER_KEY, SHOWN, Plane, with_hsm
-from support.initialization.memory_initialization import MemoryCeremonies
+from support.initialization.memory_initialization import MemoryInitializations
 from support.key.key_token import TokenWorld, tool
 from support.world import CLUSTER, World
 
@@ -35,7 +35,7 @@ class CaWorld(TokenWorld):
     def begin(self, plane: Plane | None = None) -> None:
         """Start with another cluster and no stored progress."""
         self.plane = plane or with_hsm()
-        self.ceremonies = MemoryCeremonies()
+        self.ceremonies = MemoryInitializations()
         World.__post_init__(self)
         self.journal.written.clear()
 

@@ -22,7 +22,7 @@ from support.world import CLUSTER, HSMS, NOW, World, aes
 from support.world_faults import FAULTS, healthy
 from textual.events import Key, MouseScrollDown
 
-from hsmctl.access.user import UserSteps
+from hsmctl.access.user import UserAccounts
 from hsmctl.app.forms import form
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import UsageError
@@ -99,7 +99,9 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
 async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
-        answer = start(lambda: UserSteps._new_password(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob"))
+        answer = start(
+            lambda: UserAccounts._new_password(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob")
+        )
         await stage.sees("new password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")

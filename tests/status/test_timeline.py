@@ -9,9 +9,10 @@ from pathlib import Path
 from support.status.timeline_world import ALICE, WHEN, event, logged
 from support.world import CLUSTER, HSMS, NOW, World
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.change.rules.event import OperationFinished
-from hsmctl.cluster.playbook import ClusterSteps
+from hsmctl.cluster.hsms import Hsms
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline
 from hsmctl.status.timeline import Timelines
 from hsmctl.sync.holds import ClusterHolds
@@ -93,8 +94,10 @@ def test_too_many_events_are_reported() -> None:
 def test_operations_of_hsmctl_are_events(tmp_path: Path) -> None:
     world = World()
     connection = world.hsmctl(folder=tmp_path)
-    plan = connection.use(ClusterSteps).plan_add_hsms(connection.account.cluster(CLUSTER), ["eu-central-1a"])
-    assert isinstance(list(connection.use(ClusterSteps).apply(plan))[-1], OperationFinished)
+    plan = connection.use(Hsms).plan_add(connection.account.cluster(CLUSTER), ["eu-central-1a"], {})
+    assert isinstance(
+        list(connection.operations.apply(plan, playbook_of(connection, plan.noun)))[-1], OperationFinished
+    )
     connection.use(ClusterHolds).put(CLUSTER, "the last copy")
     told = [each.says for each in collected(world).happenings]
     title = f"add 1 HSM to {CLUSTER}"
@@ -104,7 +107,7 @@ def test_operations_of_hsmctl_are_events(tmp_path: Path) -> None:
 def test_a_plan_warns_about_recent_changes_by_others() -> None:
     world = World()
     connection = world.hsmctl()
-    plan = connection.use(ClusterSteps).plan_add_hsms(connection.account.cluster(CLUSTER), ["eu-central-1a"])
+    plan = connection.use(Hsms).plan_add(connection.account.cluster(CLUSTER), ["eu-central-1a"], {})
     world.trail.events = [
         event("DeleteHsm", CLUSTER, minutes=4),
         event("DeleteHsm", CLUSTER, minutes=-60),
@@ -122,7 +125,7 @@ def test_a_plan_warns_about_recent_changes_by_others() -> None:
 def test_a_warning_uses_the_events_that_were_read_ahead() -> None:
     world = World()
     connection = world.hsmctl()
-    plan = connection.use(ClusterSteps).plan_add_hsms(connection.account.cluster(CLUSTER), ["eu-central-1a"])
+    plan = connection.use(Hsms).plan_add(connection.account.cluster(CLUSTER), ["eu-central-1a"], {})
     world.trail.events = [event("DeleteHsm", CLUSTER, minutes=4)]
     connection.account.keep_answers()
     connection.use(Timelines).read_ahead()

@@ -18,7 +18,7 @@ from support.cluster.backup_world import FakeBackups
 from support.cluster.safety_check_data import FakeCa, FakeEstate, FakeGrounds, FakeHolds, FakeKeyStores, FakeMetrics
 from support.host.memory_clients import MemoryClients, MemoryCluster, MemoryConsoles
 from support.initialization import certificates
-from support.initialization.memory_initialization import MemoryCeremonies, WordCertificates
+from support.initialization.memory_initialization import MemoryInitializations, WordCertificates
 from support.lab.fake_faults import FakeFaults
 from support.lab.memory_lab import FakeLab
 from support.posture.memory_account import FakeAccount
@@ -145,7 +145,7 @@ class MemoryJournal:
 
 
 class SilentNetwork:
-    """Implements NetworkReader; IAM allows nothing."""
+    """Stands in for AwsNetwork; IAM allows nothing."""
 
     calls = 0
 
@@ -154,7 +154,7 @@ class SilentNetwork:
 
 
 class NoCache:
-    """Implements NetworkCache and stores nothing."""
+    """Stands in for NetworkCache and stores nothing."""
 
     def answer(self, key: str) -> NetworkAnswer | None:
         return None
@@ -174,7 +174,7 @@ class FakeAuthority:
 
 
 class FakeHardware:
-    """Implements HardwareIdentity and accepts everything."""
+    """Stands in for HardwareVerifier and accepts everything."""
 
     def verify(self, certificates: Certificates) -> tuple[str, ...]:
         return ("the AWS chain verifies", "the manufacturer chain verifies")
@@ -215,7 +215,7 @@ class World:
         self.account = FakeAccount()
         self.trail, self.audit = FakeTrail(), FakeAuditLog()
         self.recovery = MemoryRecovery()
-        self.ceremonies = MemoryCeremonies()
+        self.ceremonies = MemoryInitializations()
         self.network: AwsNetwork = SilentNetwork()
         self.prober = None
         """Client hosts that also answer probes, if set."""

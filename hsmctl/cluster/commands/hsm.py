@@ -57,7 +57,7 @@ def add_hsms(
         found = session.connection.account.only(cluster)
         return session.connection.use(Hsms).plan_add(found, zones or emptiest_zones(found, count or 1), waivers)
 
-    return run_change(session, options, plan)
+    return run_change(session, options, plan, reads_ahead=True)
 
 
 @verb(
@@ -77,6 +77,7 @@ def remove_hsms(
         session,
         options,
         lambda: session.connection.use(Hsms).plan_remove(session.connection.account.only(cluster), hsms, waivers),
+        reads_ahead=True,
     )
 
 
@@ -101,7 +102,7 @@ def replace_hsm(
         found = session.connection.account.only(cluster)
         return session.connection.use(Hsms).plan_replace(found, hsm, waivers, keep_ip=keep_ip)
 
-    return run_change(session, options, plan)
+    return run_change(session, options, plan, reads_ahead=True)
 
 
 @verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m")

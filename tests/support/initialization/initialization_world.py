@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from cryptography.hazmat.primitives.asymmetric import ec
 from support import world
 from support.initialization.certificates import Issuer, csr, root
-from support.initialization.memory_initialization import MemoryCeremonies, WordCertificates
+from support.initialization.memory_initialization import MemoryInitializations, WordCertificates
 from support.world import CLUSTER, NOW
 
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, Hsm
@@ -121,7 +121,7 @@ class Estate:
     words: bool = False
     """Whether certificates are plain texts, for tests that do not check them."""
     ids: Iterator[int] = field(default_factory=count)
-    remembered: MemoryCeremonies = field(default_factory=MemoryCeremonies)
+    remembered: MemoryInitializations = field(default_factory=MemoryInitializations)
     kept: world.MemoryJournal = field(default_factory=world.MemoryJournal)
 
     def __post_init__(self) -> None:

@@ -28,7 +28,7 @@ class WordCertificates:
         return ("the signed certificate has the CSR's key",)
 
 
-class MemoryCeremonies:
+class MemoryInitializations:
     """Implements Ceremonies with dictionaries, which outlive a simulated process."""
 
     def __init__(self) -> None:
