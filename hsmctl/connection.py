@@ -77,7 +77,10 @@ class Connection:
     _user: Login | None = field(default=None, init=False, repr=False)
 
     def use(self, kind: Callable[..., T]) -> T:
-        """This connection's service or adapter of a class, made when it is first asked for."""
+        """This connection's service or adapter of a class, made when it is first asked for.
+
+        It is made from the connection; an adapter that also serves without one has a class method `of` for that.
+        """
         parts = self.outside if kind in self.outside else self._parts
         if kind not in parts:
             parts.setdefault(kind, getattr(kind, "of", kind)(self))

@@ -181,7 +181,7 @@ class PostureChecks(Service):
     def _of_cluster(self, cluster: Cluster) -> Mapping[str, Callable[[], object]]:
         """How each fact about a cluster is read."""
         return {
-            "policies": lambda: judge_evidence(self.use(ClusterChecks).policies(cluster)),
+            "policies": lambda: judge_evidence(self.use(ClusterChecks).policies(cluster, may_prompt=False)),
             "network": lambda: self._network_access(cluster),
             "sharing": lambda: self._sharing(cluster),
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),

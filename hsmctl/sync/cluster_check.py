@@ -147,11 +147,11 @@ class ClusterChecks(Service):
             return evidence
         return replace(evidence, missed=missed(logs))
 
-    def policies(self, cluster: Cluster) -> ClusterEvidence:
+    def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
 
         Only a logged-in user can read whether mTLS is enforced, so it is unknown if the context has no crypto user,
-        or if its password would have to be typed.
+        or without `may_prompt` if its password would have to be typed.
         """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms)
@@ -160,14 +160,16 @@ class ClusterChecks(Service):
         try:
             with self.connection.console.open(cluster.cluster_id, None) as console:
                 evidence = _reported(evidence, console, anchors=has_anchors)
-                return self._enforcement(evidence, console) if has_anchors else replace(evidence, enforcement="none")
+                if not has_anchors:
+                    return replace(evidence, enforcement="none")
+                return self._enforcement(evidence, console, may_prompt=may_prompt)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.HOST, error)
 
-    def _enforcement(self, evidence: ClusterEvidence, console: CliConsole) -> ClusterEvidence:
+    def _enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
-            login = self.connection.stored_login()
+            login = self.connection.checking_login() if may_prompt else self.connection.stored_login()
             if login is None:
                 return _failed(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
             with console.login(login, Role.CRYPTO_USER) as session:
