@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict
@@ -47,10 +48,12 @@ from hsmctl.lab.aws.cloudhsm_request import (
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, State
 from hsmctl.lab.aws.cloudhsm_tag import list_tags, tag_resource, untag_resource
 from hsmctl.lab.aws.cloudhsm_transition import apply_cluster_changes, repeat_requests
-from hsmctl.lab.aws.hsm_processes import HsmProcesses
 from hsmctl.lab.aws.json_model import JsonModel, Members
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 from hsmctl.lab.folder import LabFolder
+
+if TYPE_CHECKING:
+    from hsmctl.lab.hsm.fleet import Fleet
 
 __all__ = ["CloudHsm", "LabSubnet", "LabVpc"]
 
@@ -86,7 +89,7 @@ class CloudHsm:
     """
 
     def __init__(
-        self, folder: LabFolder, vpc: LabVpc, processes: HsmProcesses, clock: Callable[[], float], delay: float
+        self, folder: LabFolder, vpc: LabVpc, processes: Fleet, clock: Callable[[], float], delay: float
     ) -> None:
         self._folder = folder
         self._vpc = vpc

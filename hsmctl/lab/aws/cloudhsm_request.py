@@ -6,13 +6,15 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from hsmctl.aws.cluster import BackupState, ClusterState
 from hsmctl.lab.aws.cloudhsm_state import BackupRecord, ClusterRecord, RegionRecord, State
-from hsmctl.lab.aws.hsm_processes import HsmProcesses
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.protocol import AwsError
+
+if TYPE_CHECKING:
+    from hsmctl.lab.hsm.fleet import Fleet
 
 INVALID = "CloudHsmInvalidRequestException"
 
@@ -61,7 +63,7 @@ class ServiceContext:
     delay: float
     """Seconds that a state change takes."""
     vpc: LabVpc
-    processes: HsmProcesses
+    processes: Fleet
     pki: Path
     backups: Path
     """Folder with the contents of backups."""

@@ -10,12 +10,15 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.lab.folder import write_private
+
+if TYPE_CHECKING:
+    from hsmctl.lab.aws.kms_session import ClusterSession
 
 Entry = dict[str, Any]
 """A key store as in DescribeCustomKeyStores, or a key as in DescribeKey."""
@@ -24,30 +27,6 @@ DAY = 86_400
 
 class ConnectionFailed(Exception):
     """KMS cannot work in the cluster; the text is the ConnectionErrorCode."""
-
-
-class KmsUserSession(Protocol):
-    """KMS, logged in to a cluster as kmsuser; methods raise ConnectionFailed."""
-
-    def change_password(self, password: str) -> bool:
-        """Set a new password; False if it was kept because an HSM would have missed the change."""
-        ...
-
-    def generate(self, label: str, key_id: str) -> str:
-        """Create an AES key that is not extractable; returns its key-reference."""
-        ...
-
-    def derive(self, label: str, key_id: str, salt: bytes) -> bytes:
-        """Encrypt 32 bytes with a key."""
-        ...
-
-    def delete(self, reference: str) -> None:
-        """Delete a key."""
-        ...
-
-    def close(self) -> None:
-        """Log out."""
-        ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +41,7 @@ class KmsSurroundings:
     clusters: Callable[[], Sequence[ClusterRecord]]
     free_addresses: Callable[[], Mapping[str, int | None]]
     """Of the subnets that have a fault; None for a deleted subnet."""
-    log_in: Callable[[ClusterRecord, str, str], KmsUserSession]
+    log_in: Callable[[ClusterRecord, str, str], ClusterSession]
     """Logs in to a cluster with a trust anchor and a password, or raises ConnectionFailed."""
     has_fault: Callable[[str], bool]
 
@@ -77,7 +56,7 @@ class KmsState:
         self._written = {path: path.read_text() if path.exists() else "[]" for path in paths}
         self.stores: list[Entry] = json.loads(self._written[paths[0]])
         self.keys: list[Entry] = json.loads(self._written[paths[1]])
-        self.sessions: dict[str, KmsUserSession] = {}
+        self.sessions: dict[str, ClusterSession] = {}
 
     def read_changes(self) -> None:
         """Read a file again that was edited while the lab runs, for example to try a key store in another state."""

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Mapping
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.aws.json_model import Members
-from hsmctl.lab.aws.kms_state import ConnectionFailed, Entry, KmsState, KmsUserSession, api_members
+from hsmctl.lab.aws.kms_state import ConnectionFailed, Entry, KmsState, api_members
 from hsmctl.lab.aws.protocol import AwsError
+
+if TYPE_CHECKING:
+    from hsmctl.lab.aws.kms_session import ClusterSession
 
 T = TypeVar("T")
 _MOST_STORES = 10
@@ -31,7 +34,7 @@ def finish_connecting(state: KmsState) -> None:
                 store.update(ConnectionState="FAILED", ConnectionErrorCode=str(failed))
 
 
-def in_cluster(state: KmsState, store: Entry, work: Callable[[KmsUserSession], T]) -> T:
+def in_cluster(state: KmsState, store: Entry, work: Callable[[ClusterSession], T]) -> T:
     """Work as kmsuser in the cluster of a connected key store; a lost session is opened again once.
 
     If the work fails, the connection state stays, as in AWS.
@@ -141,7 +144,7 @@ def _delete(state: KmsState, asked: Members) -> Members:
     return {}
 
 
-def _log_in(state: KmsState, store: Entry) -> KmsUserSession:
+def _log_in(state: KmsState, store: Entry) -> ClusterSession:
     cluster = state.cluster(store["CloudHsmClusterId"])
     if cluster is None:
         raise ConnectionFailed("CLUSTER_NOT_FOUND")

@@ -12,39 +12,18 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from hsmctl.lab.client.answer import CommandError, SetupError
 from hsmctl.lab.client.configuration_file import PORT, ClusterEntry
-from hsmctl.lab.client.connection import Disconnected, Refusal
+from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
 
 FULL, INCONSISTENT = "full", "inconsistent"
 
 
-class HsmClient(Protocol):
-    """The connection to one HSM; methods raise Refusal and Disconnected."""
-
-    @property
-    def host(self) -> str:
-        """The address of the HSM."""
-        ...
-
-    def ask(self, op: str, **args: object) -> dict[str, Any]:
-        """Run an operation and return its answer."""
-        ...
-
-    def stream(self, op: str, **args: object) -> Iterator[dict[str, Any]]:
-        """Run an operation and yield the parts of its answer."""
-        ...
-
-    def close(self) -> None:
-        """End the connection."""
-        ...
-
-
-Dial = Callable[[str, int, ClusterEntry, float], HsmClient]
+Dial = Callable[[str, int, ClusterEntry, float], HsmConnection]
 """Connects to host and port within a time limit in seconds, or raises Disconnected."""
-Arguments = Callable[[HsmClient], Mapping[str, object]]
+Arguments = Callable[[HsmConnection], Mapping[str, object]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +81,7 @@ class ClusterConnections:
             SetupError: all HSMs are disconnected.
         """
 
-        def ask(line: HsmClient) -> dict[str, Any] | None:
+        def ask(line: HsmConnection) -> dict[str, Any] | None:
             try:
                 return line.ask(op, **args(line))
             except Disconnected:
@@ -117,7 +96,7 @@ class ClusterConnections:
         self._check_reached()
         return [answer for answer in answers if answer is not None]
 
-    def grouped(self, op: str, **args: object) -> dict[str, list[HsmClient]]:
+    def grouped(self, op: str, **args: object) -> dict[str, list[HsmConnection]]:
         """The HSMs by their answer to an operation.
 
         Raises:
@@ -125,12 +104,12 @@ class ClusterConnections:
             SetupError: all HSMs are disconnected.
         """
         answers = self.ask_all(op, **args)
-        groups: dict[str, list[HsmClient]] = {}
+        groups: dict[str, list[HsmConnection]] = {}
         for line, answer in zip(self.hsms, answers, strict=True):
             groups.setdefault(str(answer), []).append(line)
         return groups
 
-    def stream_from(self, line: HsmClient, op: str, **args: object) -> Iterator[dict[str, Any]]:
+    def stream_from(self, line: HsmConnection, op: str, **args: object) -> Iterator[dict[str, Any]]:
         """Run an operation on one HSM and yield the parts of its answer."""
         try:
             yield from line.stream(op, **args)
@@ -227,7 +206,7 @@ def common_value(values: Sequence[Any]) -> Any:  # noqa: ANN401 - JSON
     return values[0] if all(value == values[0] for value in values) else INCONSISTENT
 
 
-def _members(hsms: Sequence[HsmClient]) -> list[tuple[str, int]]:
+def _members(hsms: Sequence[HsmConnection]) -> list[tuple[str, int]]:
     """The addresses of the cluster, from the first HSM that tells them."""
     for line in hsms:
         with suppress(Refusal, Disconnected):
@@ -237,19 +216,19 @@ def _members(hsms: Sequence[HsmClient]) -> list[tuple[str, int]]:
 
 def _connect_all(
     dial: Dial, addresses: Sequence[tuple[str, int]], cluster: ClusterEntry, seconds: float
-) -> list[HsmClient]:
+) -> list[HsmConnection]:
     with ThreadPoolExecutor(max(1, len(addresses))) as pool:
         return [line for line in pool.map(lambda each: _connect(dial, each, cluster, seconds), addresses) if line]
 
 
-def _connect(dial: Dial, address: tuple[str, int], cluster: ClusterEntry, seconds: float) -> HsmClient | None:
+def _connect(dial: Dial, address: tuple[str, int], cluster: ClusterEntry, seconds: float) -> HsmConnection | None:
     try:
         return dial(*address, cluster, seconds)
     except Disconnected:
         return None
 
 
-def _log_in(line: HsmClient, who: ToolCredentials, number: str | None) -> None:
+def _log_in(line: HsmConnection, who: ToolCredentials, number: str | None) -> None:
     tokens = _entries_for(who.tokens, number)
     if who.role == "admin":
         line.ask("sign in", username=who.username, password=who.password, tokens=tokens)

@@ -15,7 +15,8 @@ from typing import Any
 
 from hsmctl.lab.client.answer import CommandError, Data
 from hsmctl.lab.client.command_parser import ParsedCommand
-from hsmctl.lab.client.hsm_connections import ClusterConnections, HsmClient, common_value, coverage
+from hsmctl.lab.client.connection import HsmConnection
+from hsmctl.lab.client.hsm_connections import ClusterConnections, common_value, coverage
 from hsmctl.lab.client.session import ToolSession
 
 PAGE = 10
@@ -25,7 +26,7 @@ Said = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it."""
 Found = dict[str, Said]
 """Entries by key-reference."""
-Groups = Mapping[str, Sequence[HsmClient]]
+Groups = Mapping[str, Sequence[HsmConnection]]
 """The HSMs by the digest of their keys."""
 
 

@@ -7,23 +7,20 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.agent.inventory import Refused
-from hsmctl.lab.folder import NodeFolder
-from hsmctl.lab.hsm.key_listing import KeyListing
-from hsmctl.lab.hsm.keyring import Keyring
-from hsmctl.lab.hsm.limits import KeyLimits, check_user_fits
-from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
+from hsmctl.lab.hsm.limits import check_user_fits
+from hsmctl.lab.hsm.module_lock import RestartLock
 from hsmctl.lab.hsm.policy import Policies, ProtectedService
 from hsmctl.lab.hsm.quorum import Quorum, check_challenge
-from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.user import HsmUsers, User, UserRole, Verdict
+from hsmctl.lab.hsm.user import User, UserRole, Verdict
 
 if TYPE_CHECKING:
     from hsmctl.lab.hsm.connection import ClientConnection
+    from hsmctl.lab.hsm.node import Node
 
 _BUSY_SECONDS = 10.0
 LOGIN_FAILED = "Login failed: the username, the role or the password is not right"
@@ -43,37 +40,10 @@ class ClientLogin:
     """Random challenges to sign, by the name of the user."""
 
 
-class HsmProcess(Protocol):
-    """The parts of an HSM's process that its administration and the operations of cloudhsm-cli use."""
-
-    folder: NodeFolder
-    record: NodeRecord
-    users: HsmUsers
-    key_limits: KeyLimits
-    keyring: Keyring
-    listing: KeyListing
-    lock: ModuleLock
-    send_event: Callable[[Mapping[str, object]], None]
-
-    def count_objects(self, user: str) -> int:
-        """The number of objects in a user's token."""
-        ...
-
-    def add_token(self, user: str, connections: Iterable[ClientConnection]) -> None:
-        """Create an empty token for a user and restart the PKCS#11 module."""
-        ...
-
-    def make(
-        self, user: str, wanted: Mapping[str, Any], set_attributes: Callable[[tuple[str, ...]], None]
-    ) -> tuple[str, ...]:
-        """Create a key or key pair of a user; returns its object files."""
-        ...
-
-
 class Administration:
     """State shared by all connections to one HSM, apart from its PKCS#11 module."""
 
-    def __init__(self, node: HsmProcess, clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, node: Node, clock: Callable[[], float] = time.time) -> None:
         self.node = node
         self.users = node.users
         self.policies = Policies.read(node.folder.policies)
