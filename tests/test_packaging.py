@@ -20,7 +20,8 @@ TRAP = '\nassert "BUILDING" not in __import__("os").environ, "the build runs cod
 HEADLESS = """
 import asyncio, sys
 sys.path.append(sys.argv[1])
-import hsmctl, world
+import hsmctl
+from support import world
 from hsmctl.screens.app import HsmctlApp
 assert hsmctl.__file__.startswith(sys.prefix), hsmctl.__file__
 async def main():

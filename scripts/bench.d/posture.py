@@ -19,7 +19,7 @@ from hsmctl.base.secret import Secret  # noqa: E402
 from hsmctl.base.settings import Flags  # noqa: E402
 from hsmctl.base.settings_loader import load  # noqa: E402
 from hsmctl.connection import Connection  # noqa: E402
-from hsmctl.posture.posture import PostureOptions  # noqa: E402
+from hsmctl.posture.posture import PostureChecks, PostureOptions  # noqa: E402
 
 
 def main() -> None:
@@ -46,7 +46,7 @@ def measure() -> None:
         there = number
         service = connection()
         began = time.perf_counter()
-        report = service.posture.check(PostureOptions(seconds=300))
+        report = service.use(PostureChecks).check(PostureOptions(seconds=300))
         took = time.perf_counter() - began
         print(f"{number:3} clusters: {service.aws.requests:4} requests, {took:5.1f} s, {len(report.results):,} results")
 

@@ -224,6 +224,6 @@ async def test_the_place_shows_a_problem_and_plans_its_repair(world) -> None:
     async with staged(world.hsmctl(folder=world.folder), (120, 40), every=0) as stage:
         await stage.press("W")
         await stage.sees("1 error", "openssl.cnf is missing", "fix: hsmctl integration apply web")
-        stage.app.survey.arming.arm()
+        stage.app.session.arming.arm()
         await stage.enter("apply web --host app1")
         await stage.sees("update web on app1", "restart nginx")
