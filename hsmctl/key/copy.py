@@ -23,14 +23,17 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.new_keys import narrowed, rejected
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.refusals import explained_storage
 from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_of_inputs
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
     TokenContent,
+    check_cloudhsm_takes,
     check_copyable,
     check_direction,
     check_keys,
@@ -101,6 +104,7 @@ class KeyCopy(Service):
             preconditions=(
                 *check_direction(source, target, here, there),
                 *check_copyable(whole, here.keys),
+                *check_cloudhsm_takes(whole, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(whole, there.keys),
             ),
         )
@@ -217,7 +221,10 @@ class KeyCopy(Service):
         with self._opened(step, "from") as (source, token):
             listed = _find_unchanged(token, key, source)
             values = token.objects.values(listed)
-        with self._opened(step, "to") as (target, token):
+        with (
+            self._opened(step, "to") as (target, token),
+            explained_storage(target, token, key.identity.object_class),
+        ):
             _check_free(token, listed, target)
             _check_copy(token, listed, token.objects.create({**_template(token, listed), **values}))
 

@@ -5,16 +5,20 @@ Each request uses only the named key, once.
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
 
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explained_use
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes
+from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
-from hsmctl.token.rules.key_data import Peer
+from hsmctl.token.rules.key_data import Peer, Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import DERIVES, Mechanism
 from hsmctl.token.rules.replica import Replica
@@ -22,6 +26,7 @@ from hsmctl.token.token_opener import explain_unsupported, find_one
 
 _KEPT = frozenset({"CKR_KEY_FUNCTION_NOT_PERMITTED", "CKR_ATTRIBUTE_SENSITIVE", "CKR_TEMPLATE_INCONSISTENT"})
 """Return values of tokens that do not reveal a derived secret."""
+_WRAPPING_KEY = {"class": 4, "key_type": 0x1F, "private": True, "sensitive": True, "extractable": False, "wrap": True}
 
 
 class KeyDerive(Service):
@@ -43,9 +48,23 @@ class KeyDerive(Service):
                 )
             how = Mechanism(name="ECDH1_DERIVE", public=peer.point)
             with explained_use(token, "derive", key, how):
+                if token.objects.describe().is_cloudhsm:
+                    return self._through_wrapping(replica, token, key, how, peer.size)
                 return token.uses.agree(key, how, peer.size)
 
         return self.connection.token_opener.change(replicas, seconds, work)
+
+    def _through_wrapping(self, replica: Replica, token: Token, key: Key, how: Mechanism, size: int) -> bytes:
+        """On CloudHSM a derived key is always sensitive, so it is wrapped with a transport key of a known value."""
+        self.connection.check_may_write()
+        transport, known = self.use(KeyTransport), secrets.token_bytes(32)
+        transport.delete_leftovers(replica, token)
+        with transport.temporary(replica, token) as name:
+            names: dict[str, Value] = {"label": name.label, "id": name.key_id}
+            secret = token.uses.derive(key, how, {**names, "key_type": 0x10, "bits": 8 * size, "extractable": True})
+            by = token.objects.create({**names, **_WRAPPING_KEY, "value": known})
+            wrapped = token.uses.wrap(by, secret, aes_key_wrap(token.objects.describe())).data
+        return KeyFormats().unwrapped(known, wrapped)[:size]
 
     def expand(self, replicas: Sequence[Replica], name: KeyName, how: Mechanism, size: int, *, seconds: float) -> bytes:
         """Derive `size` bytes from a secret key by HKDF, as a value.
@@ -53,6 +72,7 @@ class KeyDerive(Service):
         Raises:
             DeviceError: The token does not support HKDF, or refused.
         """
+        self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.using(how))
 
         def work(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
@@ -89,6 +109,7 @@ class KeyDerive(Service):
             Conflict: The label or id is already in use.
             DeviceError: The token does not support HKDF, or refused.
         """
+        self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.using(how))
         number = next(number for number, each in KINDS.items() if each is kind)
         template = {"key_type": number, "bits": bits, **import_attributes(kind, ObjectClass.SECRET, wanted)}
         break_glass = self.connection.check_may_write()

@@ -10,6 +10,7 @@ from itertools import chain
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import text_of
 from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.public_keys import rsa_encrypted
 from hsmctl.key.refusals import explained_use, wrong_input
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
@@ -25,6 +26,7 @@ from hsmctl.token.rules.algorithms import (
     ctr_crypted,
     new_iv,
 )
+from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism
@@ -35,6 +37,7 @@ from hsmctl.token.token_opener import find_one
 _ENCRYPTS = (ObjectClass.SECRET, ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 _DECRYPTS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 _PKCS1_PADDING = 11
+_OWN_IV = Limit(f"CloudHSM generates the IV of AES-GCM itself, with {GCM_IV_BYTES} bytes", "leave --iv-length out")
 
 
 class KeyEncryption(Service):
@@ -48,6 +51,7 @@ class KeyEncryption(Service):
         Raises:
             UsageError: The key has another type, or the data is too long for an algorithm that cannot divide it.
         """
+        self.use(CloudHsmLimits).check(replicas, "encrypt", lambda hsm: _limit(hsm, "encrypt", how))
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _ENCRYPTS, replica.name)
             check_key_type(key, how.algorithm)
@@ -70,6 +74,7 @@ class KeyEncryption(Service):
             Conflict: The data cannot be ciphertext of this algorithm.
             DeviceError: It does not decrypt with this key and these options.
         """
+        self.use(CloudHsmLimits).check(replicas, "decrypt", lambda hsm: _limit(hsm, "decrypt", how))
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _DECRYPTS, replica.name)
             check_key_type(key, how.algorithm)
@@ -83,6 +88,13 @@ class KeyEncryption(Service):
             else:
                 run = cbc_decrypted if how.algorithm == "aes-cbc" else ctr_crypted
                 yield from run(rest, iv, _one_request(token, "decrypt", key))
+
+
+def _limit(hsm: CloudHsm, use: str, how: CipherOptions) -> Limit | None:
+    """Why CloudHSM cannot do it. Local padding needs only raw RSA."""
+    if (use, how.algorithm) == ("encrypt", "aes-gcm") and how.iv_size != GCM_IV_BYTES:
+        return _OWN_IV
+    return hsm.using(how.rsa()) if how.algorithm.startswith("rsa") and not how.local_padding else None
 
 
 def _use(token: Token, use: str, key: Key, data: bytes, mechanism: Mechanism) -> KeyOutput:
@@ -99,8 +111,7 @@ def _gcm_iv(token: Token, how: CipherOptions) -> bytes:
     if not token.objects.describe().is_cloudhsm:
         return secrets.token_bytes(how.iv_size)
     if how.iv_size != GCM_IV_BYTES:
-        why = f"CloudHSM generates the IV of AES-GCM itself, with {GCM_IV_BYTES} bytes"
-        raise UsageError("--iv-length", why, "leave it out")
+        raise UsageError("cannot encrypt", *_OWN_IV)
     return b""
 
 

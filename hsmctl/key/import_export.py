@@ -10,10 +10,11 @@ from dataclasses import replace
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import public_key_of, shown_public_key
 from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import explain_unsupported_type, explained_use, missing_attributes_error
+from hsmctl.key.refusals import explain_unsupported_type, explained_storage, explained_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KINDS, ImportOptions, import_attributes, import_template, public_template
 from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
@@ -61,6 +62,7 @@ class KeyMove(Service):
             DeviceError: The token refused.
         """
         template = import_template(imported, wanted)
+        self.use(CloudHsmLimits).check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
@@ -69,7 +71,10 @@ class KeyMove(Service):
             self.use(KeyTransport).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
-            with self._public_half(replica, token, imported, wanted):
+            with (
+                explained_storage(replica, token, imported.object_class),
+                self._public_half(replica, token, imported, wanted),
+            ):
                 made = self._created(replica, token, imported, template)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
             return made
@@ -104,6 +109,7 @@ class KeyMove(Service):
         Raises:
             DeviceError: The token does not allow the key to be wrapped, or not with this key.
         """
+        self.use(CloudHsmLimits).check(replicas, "wrap the key", lambda hsm: hsm.using(mechanism))
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> bytes:
@@ -141,7 +147,10 @@ class KeyMove(Service):
         number = next(number for number, each in KINDS.items() if each is kind)
         secret = kind in (KeyKind.AES, KeyKind.GENERIC)
         object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
-        uses = import_attributes(kind, object_class, wanted)
+        template = {"class": 4 if secret else 3, "key_type": number, **import_attributes(kind, object_class, wanted)}
+        self.use(CloudHsmLimits).check(
+            replicas, "unwrap the key", lambda hsm: hsm.using(mechanism) or hsm.storing(template)
+        )
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
@@ -150,7 +159,6 @@ class KeyMove(Service):
             check_key_type(unwrapping, mechanism.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            template = {"class": 4 if secret else 3, "key_type": number, **uses}
             how, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), binary_of(data))
             try:
                 with explained_use(token, "unwrap", unwrapping, how):

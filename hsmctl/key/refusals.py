@@ -7,7 +7,8 @@ from contextlib import contextmanager
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import Key, KeyKind, KeySpec
+from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
+from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.mechanism import GENERATES, MAKES, Mechanism, TokenFacts, explain_missing
 from hsmctl.token.rules.replica import Replica
@@ -74,6 +75,9 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
         )
     if ckr in _PARAMETERS:
         return _refused_parameters(token.objects.describe(), use, mechanism)
+    if (mechanism.name, ckr) == ("RSA_PKCS", "CKR_ENCRYPTED_DATA_INVALID") and token.objects.describe().is_cloudhsm:
+        why = f"{PKCS1_IN_FIPS.why}; in NON_FIPS mode it means a wrong key or changed data"
+        return why, "have the data encrypted with --algorithm rsa-oaep"
     if use in ("decrypt", "unwrap") and ckr.startswith(_WRONG_DATA):
         return wrong_input(mechanism)
     if ckr == "CKR_KEY_SIZE_RANGE" and mechanism.name.endswith("HMAC"):
@@ -93,13 +97,15 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
         return "SoftHSM takes OAEP only with sha1 and without a label", f"--hash sha1{local}"
     if other_mask:
         return "the token needs the same hash for the mask (MGF1)", f"leave --mgf-hash out{local}"
+    if mechanism.label and facts.is_cloudhsm:
+        return "CloudHSM takes OAEP only without a label", f"leave --oaep-label out{local}"
     if name in _OAEP:
         asked = mechanism.hash + " and a label" * bool(mechanism.label)
         return f"the token does not take OAEP with {asked}", f"hsmctl token doctor shows which --hash works{local}"
     if name == "AES_GCM":
         asked = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
         return f"the token does not take {asked}", "the usual lengths are 12 bytes and 128 bits"
-    return _cloudhsm_setting(name) if facts.is_cloudhsm else None
+    return _cloudhsm_setting(name) if facts.is_cloudhsm and use != "sign" else None
 
 
 def _cloudhsm_setting(mechanism: str) -> _Cause | None:
@@ -107,7 +113,7 @@ def _cloudhsm_setting(mechanism: str) -> _Cause | None:
         why = "CloudHSM's library derives the plain ECDH secret only if it is configured to"
         return why, "sudo /opt/cloudhsm/bin/configure-pkcs11 --enable-ecdh-without-kdf"
     if mechanism == "RSA_PKCS":
-        return "clusters in FIPS mode do not encrypt or decrypt with PKCS#1 v1.5", "--algorithm rsa-oaep"
+        return PKCS1_IN_FIPS
     return None
 
 
@@ -123,7 +129,8 @@ def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[
         ):
             return token.generate(spec)
     except DeviceError as error:
-        if spec.kind not in _ON_CLOUDHSM or not token.objects.describe().is_cloudhsm:
+        is_about_type = spec.kind in _ON_CLOUDHSM and error.ckr != "CKR_FUNCTION_FAILED"
+        if not is_about_type or not token.objects.describe().is_cloudhsm:
             raise
         raise DeviceError(error.what, error.why, _ON_CLOUDHSM[spec.kind], ckr=error.ckr) from error
 
@@ -145,6 +152,26 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
         return
     why = f"{explain_missing(facts, MAKES[kind], GENERATES)} ({error.ckr})"
     raise DeviceError(f"{replica.name} does not accept {kind} keys", why, "hsmctl token show", ckr=error.ckr) from error
+
+
+@contextmanager
+def explained_storage(replica: Replica, token: Token, object_class: ObjectClass) -> Iterator[None]:
+    """Name the causes if CloudHSM refuses to store a certificate; it has one return value for all.
+
+    Raises:
+        DeviceError: The token refused.
+    """
+    try:
+        yield
+    except DeviceError as error:
+        is_certificate = (object_class, error.ckr) == (ObjectClass.CERTIFICATE, "CKR_FUNCTION_FAILED")
+        if not is_certificate or not token.objects.describe().is_cloudhsm:
+            raise
+        why = "certificate storage is off, or it already holds 60 certificates, or got more than one in a second"
+        fix = "configure-pkcs11 --enable-certificate-storage (hsm2m.medium only); hsmctl key cert list"
+        raise DeviceError(
+            f"{replica.name} did not store the certificate", f"{why} ({error.ckr})", fix, ckr=error.ckr
+        ) from error
 
 
 def missing_attributes_error(replica: Replica, kind: KeyKind, error: DeviceError) -> DeviceError:

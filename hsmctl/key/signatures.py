@@ -12,6 +12,7 @@ from itertools import chain
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import verified
 from hsmctl.key.key_pairs import public_key_of
@@ -21,6 +22,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import BLOCK, ORDER_BYTES, Signing, at_most, signature_input
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
 from hsmctl.token.token_opener import find_one
@@ -62,6 +64,7 @@ class KeyUse(Service):
             UsageError: The key does not support the algorithm or an option.
             DeviceError: The token refused.
         """
+        self._check_mask(replicas, "sign", options)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, options.signers, replica.name)
             how = options.method(key)
@@ -85,6 +88,7 @@ class KeyUse(Service):
         seconds: float,
     ) -> str | None:
         """Why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid."""
+        self._check_mask(replicas, "verify", options)
         signature = binary_of(signature)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, _VERIFIES, replica.name)
@@ -105,6 +109,10 @@ class KeyUse(Service):
         if forms and _form(how) not in forms:
             return f"it was made with other options: {forms[0].options}"
         return "the data differs from what was signed" if forms else "wrong key or hash, or changed data or signature"
+
+    def _check_mask(self, replicas: Sequence[Replica], what: str, options: SignatureOptions) -> None:
+        pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)
+        self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.using(pss))
 
 
 def _is_valid(token: Token, key: Key, how: Signing, given: bytes | Iterator[bytes], signature: bytes) -> bool:

@@ -3,34 +3,39 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
-from support.world import HSMS, World, aes
+from support.world import HSMS, World, aes, aws_context
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings_entries import TokenEntry
 
 HKDF = ("key", "derive", "db-kek-000", "--hkdf", "sha256", "--info", "tenant 42")
+_TOKENS = tuple(TokenEntry(name=name, module="/lib/hkdf.so", cluster="vault") for name in HSMS)
+VAULT = replace(aws_context(), tokens=_TOKENS)
+"""Another vendor's cluster: CloudHSM has no HKDF."""
 
 
 def test_a_derived_secret_is_written_to_a_new_private_file(tmp_path: Path) -> None:
     out = tmp_path / "secret.bin"
-    ran = hsmctl(World(), *HKDF, "--bits", "128", "--out", str(out))
+    ran = hsmctl(World(), *HKDF, "--bits", "128", "--out", str(out), context=VAULT)
     assert (ran.code, ran.out) == (0, f"◍ {out}: 16 bytes, hkdf sha256 with db-kek-000\n")
     assert (out.stat().st_size, out.stat().st_mode & 0o777) == (16, 0o600)
-    assert hsmctl(World(), *HKDF, "--out", str(out)).code == ExitCode.CONFLICT
+    assert hsmctl(World(), *HKDF, "--out", str(out), context=VAULT).code == ExitCode.CONFLICT
 
 
 def test_a_derived_key_is_listed_by_every_hsm_and_in_the_journal() -> None:
     world = World()
-    ran = hsmctl(world, *HKDF, "--label", "tenant-42", "--for", "data", "-o", "json")
+    ran = hsmctl(world, *HKDF, "--label", "tenant-42", "--for", "data", "-o", "json", context=VAULT)
     told = json.loads(ran.out)["data"]
     assert ran.code == 0, ran.err
     assert (told["made"]["label"], told["written_to"], told["seen_on"]) == ("tenant-42", "", list(HSMS))
     assert {"encrypt", "decrypt", "sensitive"} <= {*told["made"]["attributes"]}
     assert [record["kind"] for record in world.journal.written] == ["key-derive"]
-    assert hsmctl(world, *HKDF, "--label", "tenant-42").code == ExitCode.CONFLICT
+    assert hsmctl(world, *HKDF, "--label", "tenant-42", context=VAULT).code == ExitCode.CONFLICT
 
 
 @pytest.mark.parametrize(

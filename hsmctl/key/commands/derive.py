@@ -138,6 +138,7 @@ def derive_secret(
         )
     name, connection = KeyName.parse(key), session.connection
     replicas = choice.single_token(name.uri)
+    connection.break_glass = break_glass
     if peer:
         other = KeyFormats().peer(read_all(peer, "public key", choice.seconds))
         secret = connection.use(KeyDerive).agree(replicas, name, other, seconds=choice.seconds)

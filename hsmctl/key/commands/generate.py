@@ -14,6 +14,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
@@ -98,8 +99,10 @@ def generate_key(
     session.connection.check_may_write()
     session.check_account(cluster)
     choice = TokenChoice(session=session, cluster=cluster, name=replica, time_limit=deadline)
+    replicas = choice.whole_cluster()
+    session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
     made = session.connection.use(Keys).generate(
-        choice.whole_cluster(), spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
+        replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
     )
     code = ExitCode.PARTIAL if made.missing_on else ExitCode.OK
     return session.show(

@@ -137,6 +137,10 @@ class KeyFormats:
         point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         return Peer(point, (public.curve.key_size + 7) // 8, EC_NAMES.get(public.curve.name, public.curve.name))
 
+    def unwrapped(self, key: bytes, wrapped: bytes) -> bytes:
+        """Undo AES key wrap with padding (RFC 5649)."""
+        return keywrap.aes_key_unwrap_with_padding(key, wrapped)
+
     def seal(self, modulus: bytes, exponent: bytes, hash_name: str, data: bytes) -> tuple[bytes, bytes]:
         """Wrap data under a new AES-256 key (RFC 5649), and that key under RSA-OAEP."""
         public = rsa.RSAPublicNumbers(int.from_bytes(exponent), int.from_bytes(modulus)).public_key()

@@ -12,8 +12,9 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs
 from hsmctl.key.rules.rights import restrictions_of
+from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass, Proof, ProofKind
-from hsmctl.token.rules.key_purpose import POSSIBLE_USES
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.pkcs11_uri import exact_uris, uri_of
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -167,6 +168,15 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
             yield Precondition(what=what, holds=False, why=why, fix=fix)
 
 
+def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iterator[Precondition]:
+    """Whether a target that is CloudHSM can hold such objects."""
+    for key in chosen:
+        if target and (key.key_type in _TYPES or key.identity.object_class is ObjectClass.CERTIFICATE):
+            limit = target.storing(copy_template(key, to_cloudhsm=True), key.bits, key.curve)
+            if limit:
+                yield Precondition(what=f"{key.identity} can be copied", holds=False, why=limit.why, fix=limit.fix)
+
+
 def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
     """The attributes of the copy: exactly the uses and restrictions of the original; never CKA_TRUSTED."""
     identity = listed.identity
@@ -183,6 +193,8 @@ def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool |
     hidden["private"] = to_cloudhsm or identity.object_class in SECRET or "private" in listed.attributes
     if to_cloudhsm:
         carried.pop("copyable", None)
+        # Other tokens report uses that the type cannot have, such as decrypt for an EC key.
+        uses = {use: on and use in possible_uses(listed.key_type, identity.object_class) for use, on in uses.items()}
     return {**kind, "label": identity.label, "id": identity.key_id, **uses, **carried, **hidden}
 
 

@@ -68,6 +68,12 @@ _SETTABLE = (*USES, "private", "sensitive", "extractable", "wrap_with_trusted", 
 """The attributes for `--attr`. CKA_TRUSTED is missing, because only an admin can set it."""
 
 
+def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
+    """The uses that a key of this type can have: generic secrets and keys on curves neither encrypt nor wrap."""
+    ciphers = key_type not in ("GENERIC", "EC", "EDWARDS", "ED25519", "ML-DSA")
+    return tuple(use for use in POSSIBLE_USES[object_class] if ciphers or use in ("sign", "verify", "derive"))
+
+
 def attributes_for(
     kind: KeyKind, purpose: Purpose | None = None, named: Mapping[str, bool] | None = None
 ) -> dict[str, dict[str, bool]]:

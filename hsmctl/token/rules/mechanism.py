@@ -73,7 +73,7 @@ class TokenFacts:
 
     @property
     def is_cloudhsm(self) -> bool:
-        """Whether this is CloudHSM's own library; the HSMs of a lab are SoftHSM."""
+        """Whether this is CloudHSM's own library, or its emulation in a lab."""
         return "cloudhsm" in self.library.lower() or self.offers("CLOUDHSM_AES_GCM")
 
     @property

@@ -1,0 +1,75 @@
+"""What CloudHSM cannot do is refused before the login, with the reason."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.world import World
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.key.rules.copy_rules import check_cloudhsm_takes, copy_template
+from hsmctl.token.rules.cloudhsm import CloudHsm, is_cloudhsm
+from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
+from hsmctl.token.rules.replica import Replica
+
+LIBRARY = Replica(name="prod", address="module:/opt/cloudhsm/lib/libcloudhsm_pkcs11.so?token=hsm1")
+EC = Key(identity=Identity(ObjectClass.PRIVATE, b"", b"k"), key_type="EC", curve="P-256")
+
+
+@pytest.mark.parametrize(
+    ("line", "why"),
+    [
+        ("generate x25519 --label k", "no X25519"),
+        ("generate ed25519 --label k", "only in NON_FIPS mode"),
+        ("generate ml-dsa --label k", "does not emulate"),
+        ("generate generic --size 8 --label k", "at least 112"),
+        ("generate generic --label k --attr wrap=true", "cannot wrap"),
+        ("generate rsa --label k --attr sensitive=false", "is sensitive"),
+        ("generate ec --label k --attr public.private=false", "is private"),
+        ("generate aes --label k --attr copyable=false", "copyable"),
+        ("derive k --hkdf sha256 --label new", "no HKDF"),
+        ("sign k /dev/null --algorithm rsa-pss --mgf-hash sha1", "same hash"),
+        ("encrypt k /dev/null --algorithm rsa-pkcs --out out", "FIPS mode"),
+        ("encrypt k /dev/null --algorithm aes-gcm --iv-length 16 --out out", "generates the IV"),
+    ],
+)
+def test_a_fips_cluster_is_not_asked_for_what_it_cannot_do(line, why, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    world = World()
+    ran = hsmctl(world, "key", *line.split())
+    assert (ran.code, why in ran.err, world.journal.written) == (ExitCode.USAGE, True, []), ran.err
+
+
+def test_the_library_decides_if_the_mode_is_not_known():
+    assert CloudHsm(LIBRARY).generating(KeySpec(kind=KeyKind.ED25519, size="Ed25519", label=b"k", key_id=b"")) is None
+
+
+def test_a_token_that_stands_in_for_a_cluster_has_none_of_the_limits():
+    assert is_cloudhsm(LIBRARY)
+    assert not is_cloudhsm(Replica(name="test", address="module:/lib/libsofthsm2.so", cluster_id="cluster-a"))
+
+
+@pytest.mark.parametrize(
+    ("key", "why"),
+    [
+        (replace(EC, key_type="EDWARDS", curve="Ed25519"), "cannot import Ed25519"),
+        (replace(EC, curve="06092b2403030208010107"), "only the curves"),
+        (replace(EC, key_type="RSA", curve=None, bits=1024), "2048 to 4096"),
+        (replace(EC, attributes=frozenset({"always_authenticate"})), "PIN at every use"),
+    ],
+)
+def test_a_copy_that_cloudhsm_cannot_hold_is_refused_in_the_plan(key, why):
+    (refused,) = check_cloudhsm_takes([key], CloudHsm(LIBRARY))
+    assert (refused.holds, why in refused.why, [*check_cloudhsm_takes([key], None)]) == (False, True, [])
+
+
+def test_a_copy_loses_the_uses_that_its_type_cannot_have():
+    key = replace(EC, attributes=frozenset({"sign", "decrypt"}))
+    template = copy_template(key, to_cloudhsm=True)
+    assert (template["sign"], template["decrypt"], [*check_cloudhsm_takes([key], CloudHsm(LIBRARY))]) == (
+        True,
+        False,
+        [],
+    )
