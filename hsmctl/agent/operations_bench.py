@@ -10,6 +10,7 @@ import ctypes
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused, ckr_name
@@ -149,9 +150,17 @@ def _prepare_work(module: Module, session: int, key: int, how: str, args: Mappin
     begin, do = (functions(module)[name] for name in _PAIRS[how])
     output, length = ctypes.create_string_buffer(_ROOM), _WORD(_ROOM)
     mechanism = ready.packed()
+    if ready.written is not None:
+        begin = partial(_with_zero_iv, begin, ready.written)
     beginning = (_word(session), ctypes.byref(mechanism), _word(key))
     doing = (_word(session), data, _word(len(data)), ctypes.byref(output), ctypes.byref(length))
     return _Work(how, begin, beginning, do, doing, length, (ready, mechanism))
+
+
+def _with_zero_iv(begin: Callable[..., int], iv: ctypes.Array[ctypes.c_char], *arguments: object) -> int:
+    """Begin AES-GCM; CloudHSM takes only zeros as the IV, and overwrites them."""
+    iv.raw = bytes(len(iv))
+    return begin(*arguments)
 
 
 def _word(value: int) -> object:

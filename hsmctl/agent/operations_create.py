@@ -41,6 +41,8 @@ _X25519 = bytes.fromhex("06032b656e")
 _OCTETS = b"\x04\x20"
 """The DER prefix of an OCTET STRING of 32 bytes."""
 _ML_DSA = {"ML-DSA-44": 1, "ML-DSA-65": 2, "ML-DSA-87": 3}
+_CIPHERS = (0x00, 0x15, 0x1F)
+"""CKK_RSA, CKK_DES3 and CKK_AES: the key types that encrypt and wrap."""
 
 
 def generate(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -63,6 +65,8 @@ def create(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     """
     wanted = {**template(args.get("template") or {}), **template({"token": True})}
     with open_session(module, session) as token:
+        absent = absent_uses(token, (args.get("template") or {}).get("key_type"))
+        wanted = {name: value for name, value in wanted.items() if value or name not in absent}
         return _list_objects(module, session, create_in_any_form(wanted, token.create_object))
 
 
@@ -81,7 +85,7 @@ def unwrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
             raise Refused("CKR_KEY_FUNCTION_NOT_PERMITTED", "the key has no permission to unwrap")
         how = prepare_mechanism(args.get("mechanism") or {})
         kind = ObjectClass(_number(args, "class")), KeyType(_number(args, "key_type"))
-        wanted = {**_without_impossible_uses(kind[0]), **wanted}
+        wanted = {**_without_impossible_uses(kind[0]), **wanted, **absent_uses(token, kind[1])}
         made = by.unwrap_key(*kind, data, store=True, capabilities=0, template=wanted, **how.arguments)
         return _list_objects(module, session, made)
 
@@ -104,6 +108,7 @@ def derive(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
             raise Refused("CKR_KEY_FUNCTION_NOT_PERMITTED", "the key has no permission to derive")
         how = prepare_mechanism(args.get("mechanism") or {})
         kind = KeyType(_number(args, "key_type")), _number(args, "bits")
+        wanted = {**derived_defaults(token, kind[0]), **wanted}
         made = by.derive_key(*kind, store=not bare, capabilities=0, template=wanted, **how.arguments)
         return {"data": made[Attribute.VALUE].hex()} if bare else _list_objects(module, session, made)
 
@@ -142,6 +147,25 @@ def _forms(wanted: Template) -> list[Template]:
     return forms
 
 
+def absent_uses(session: pkcs11.Session, key_type: int | None) -> Template:
+    """Removes the uses that CloudHSM does not have for a key type: it refuses them even if they are false."""
+    from pkcs11 import Attribute
+    from pkcs11.constants import DEFAULT
+
+    if key_type in _CIPHERS or not offers(session, "CLOUDHSM_AES_GCM"):
+        return {}
+    return dict.fromkeys((Attribute.ENCRYPT, Attribute.DECRYPT, Attribute.WRAP, Attribute.UNWRAP), DEFAULT)
+
+
+def derived_defaults(session: pkcs11.Session, key_type: int) -> Template:
+    """As `absent_uses`, for a derived key; CloudHSM also sets its CKA_SENSITIVE itself."""
+    from pkcs11 import Attribute
+    from pkcs11.constants import DEFAULT
+
+    own = {Attribute.SENSITIVE: DEFAULT} if offers(session, "CLOUDHSM_AES_GCM") else {}
+    return {**absent_uses(session, key_type), **own}
+
+
 def _without_impossible_uses(object_class: int) -> Template:
     """Uses that a private key cannot have. python-pkcs11 puts them into every template, so they are removed."""
     from pkcs11 import Attribute, ObjectClass
@@ -175,7 +199,7 @@ def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple
     if kind == "aes" and size.isdecimal():
         return (session.generate_key(KeyType.AES, int(size), template=secret, store=True, **told),)
     if kind == "generic" and size.isdecimal():
-        told = told or {"capabilities": 0}
+        told, secret = told or {"capabilities": 0}, {**secret, **absent_uses(session, KeyType.GENERIC_SECRET)}
         return (session.generate_key(KeyType.GENERIC_SECRET, int(size), template=secret, store=True, **told),)
     if kind == "rsa" and size.isdecimal():
         return session.generate_keypair(KeyType.RSA, int(size), **pair)
@@ -203,11 +227,13 @@ def generate_ed25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[
 def _generate_ml_dsa(session: pkcs11.Session, parameter_set: int, pair: Mapping[str, Any]) -> tuple[Any, ...]:
     """Generate an ML-DSA pair as PKCS#11 3.2 does, or with CloudHSM's own mechanism and attribute."""
     from pkcs11 import Attribute, KeyType
+    from pkcs11.constants import DEFAULT
 
     told = dict(pair)
     if offers(session, "CLOUDHSM_ML_DSA_KEY_PAIR_GEN") and not offers(session, "ML_DSA_KEY_PAIR_GEN"):
+        absent = {**absent_uses(session, CKK_CLOUDHSM_ML_DSA), Attribute.DERIVE: DEFAULT}
         for half in ("public_template", "private_template"):
-            told[half] = {**pair[half], CLOUDHSM_PARAMETER_SET: parameter_set}
+            told[half] = {**pair[half], **absent, CLOUDHSM_PARAMETER_SET: parameter_set}
         told |= {"capabilities": 0, "mechanism": mechanism_named("CLOUDHSM_ML_DSA_KEY_PAIR_GEN")}
         return session.generate_keypair(KeyType(CKK_CLOUDHSM_ML_DSA), **told)
     told["public_template"] = {**pair["public_template"], Attribute.PARAMETER_SET: parameter_set}

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
-from hsmctl.agent.operations_create import CURVES, generate_ed25519
+from hsmctl.agent.operations_create import CURVES, absent_uses, derived_defaults, generate_ed25519
 from hsmctl.agent.operations_mechanism import offers, prepare_mechanism
 from hsmctl.agent.operations_token import ckr_of, open_session
 
@@ -93,7 +93,7 @@ def _with_aes(token: pkcs11.Session) -> Iterator[Try]:
 
     uses = MechanismFlag.ENCRYPT | MechanismFlag.DECRYPT | MechanismFlag.SIGN | MechanismFlag.VERIFY
     uses |= MechanismFlag.WRAP | MechanismFlag.UNWRAP
-    template = {Attribute.EXTRACTABLE: True, Attribute.SENSITIVE: False}
+    template = {Attribute.EXTRACTABLE: True}
     key, attempt = _made(lambda: token.generate_key(KeyType.AES, 256, capabilities=uses, template=template))
     yield "AES_KEY_GEN", "AES-256", attempt
     if key is None:
@@ -110,7 +110,8 @@ def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import KeyType, MechanismFlag
 
     uses = MechanismFlag.SIGN | MechanismFlag.VERIFY
-    key, attempt = _made(lambda: token.generate_key(KeyType.GENERIC_SECRET, 512, capabilities=uses))
+    template = absent_uses(token, KeyType.GENERIC_SECRET)
+    key, attempt = _made(lambda: token.generate_key(KeyType.GENERIC_SECRET, 512, capabilities=uses, template=template))
     yield "GENERIC_SECRET_KEY_GEN", "512 bits", attempt
     for name in _HMACS if key else ():
         yield name, "512 bits", partial(_signs, key, key, {"name": name})
@@ -177,4 +178,5 @@ def _derives(private: Any, point: str) -> bool:  # noqa: ANN401 - python-pkcs11'
     from pkcs11 import KeyType
 
     how = prepare_mechanism({"name": "ECDH1_DERIVE", "public": point})
-    return private.derive_key(KeyType.AES, 192, capabilities=0, **how.arguments) is not None
+    template = derived_defaults(private.session, KeyType.AES)
+    return private.derive_key(KeyType.AES, 192, capabilities=0, template=template, **how.arguments) is not None

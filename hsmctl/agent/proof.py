@@ -79,6 +79,7 @@ _WAYS: Mapping[tuple[int, int | None], Sequence[_Way]] = {
         _Way("sign", "C_Sign", 0x108A),  # CKM_AES_CMAC
         _Way("decrypt", "C_Decrypt", _AES_ECB),
         _Way("wrap", "C_WrapKey", 0x2109),  # CKM_AES_KEY_WRAP
+        _Way("wrap", "C_WrapKey", _VENDOR | 0x2109),
     ),
     (_SECRET, _DES3): (_Way("encrypt", "C_Encrypt", 0x132), _Way("decrypt", "C_Decrypt", 0x132)),  # CKM_DES3_ECB
     **{(_SECRET, key_type): (_Way("sign", "C_Sign", mechanism),) for key_type, mechanism in _HMACS.items()},
@@ -260,7 +261,7 @@ def _session_key(value: bytes) -> ctypes.Array[_Field]:
         0x000: bytes(_WORD(_SECRET)),  # CKA_CLASS
         0x001: b"\0",  # CKA_TOKEN
         0x100: bytes(_WORD(_AES)),  # CKA_KEY_TYPE
-        0x103: b"\0",  # CKA_SENSITIVE
+        0x103: b"\1",  # CKA_SENSITIVE
         0x162: b"\1",  # CKA_EXTRACTABLE
         0x011: value,  # CKA_VALUE
     }

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_purpose import POSSIBLE_USES
+from hsmctl.token.rules.key_purpose import possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
 
 RuleCheckResult = Broken | Doubt | None
@@ -117,7 +117,7 @@ def _combines_uses(key: Key) -> RuleCheckResult:
     both = next((pair for pair in _CONFLICTS if {*pair} <= key.attributes), None)
     if both:
         return Broken(f"may {both[0]} and {both[1]}")
-    able = POSSIBLE_USES[key.identity.object_class]
+    able = possible_uses(key.key_type, key.identity.object_class)
     maybe = key.attributes | key.unknown & {*able}
     return _unreported(key, *sorted({name for pair in _CONFLICTS if {*pair} <= maybe for name in pair}))
 
