@@ -53,6 +53,11 @@ def brief(label: str) -> str:
     return shortened(label, _LABEL)
 
 
+def some(names: Sequence[str]) -> str:
+    """The first three names, and how many more there are."""
+    return printable(", ".join(map(brief, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")
+
+
 def clipped(line: str) -> str:
     """The line with very long words, such as URIs with long labels, cut in the middle."""
     if len(line) <= _WORD:

@@ -6,10 +6,12 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS, FakeClock, World, aes, three_hsms
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.token.rules.key import Material, MaterialKind
 
 
 class Busy(FakeClock):
@@ -122,3 +124,29 @@ def test_a_hold_is_set_listed_and_released_with_reasons_and_journaled(tmp_path: 
     assert hsmctl(world, *hold, "release", CLUSTER, "--reason", "healed", folder=tmp_path).code == ExitCode.OK
     assert hsmctl(world, *hold, "release", CLUSTER, "--reason", "healed", folder=tmp_path).code == ExitCode.CONFLICT
     assert [record["kind"] for record in world.journal.written] == ["hold-set", "hold-released"]
+
+
+@pytest.mark.parametrize("there", [None, Material(MaterialKind.CHECK_VALUE, b"abc", by="another vendor")])
+def test_keys_without_comparable_check_values_are_not_called_the_same(there: Material | None) -> None:
+    world = World()
+    world.tokens.held[HSMS[1]][3] = replace(world.keys[3], material=there)
+    told = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1]).out.splitlines()
+    data = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1], "-o", "json").document["data"]
+
+    assert told[0] == "? 4 keys the same; 1 key not compared"
+    assert "--deep" in told[-1]
+    assert (data["common"], data["same"], [row["label"] for row in data["not_compared"]]) == (5, 4, ["db-kek-003"])
+
+
+def test_a_deep_diff_proves_keys_without_check_values() -> None:
+    world = World()
+    world.tokens.held[HSMS[1]][3] = replace(world.keys[3], material=None)
+    ran = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1], "--deep")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "● 5 keys the same")
+
+
+def test_a_cluster_with_an_unreadable_hsm_is_compared_incompletely() -> None:
+    world = World()
+    world.tokens.errors[HSMS[1]] = Unreachable(HSMS[1], "no answer")
+    ran = hsmctl(world, "sync", "diff", HSMS[0], CLUSTER)
+    assert (ran.code, ran.out.splitlines()[1]) == (ExitCode.PARTIAL, f"▒ could not read {HSMS[1]}: no answer")

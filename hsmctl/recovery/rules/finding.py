@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import brief, printable
 
 MORE_QUOTA = "request a higher quota: AWS console, Service Quotas, AWS CloudHSM"
 
@@ -35,8 +34,3 @@ def unread(topic: str, failed: Failed) -> RecoveryFinding:
 def worst(findings: Iterable[RecoveryFinding]) -> FindingLevel:
     """The worst level of these statements."""
     return FindingLevel.worst((each.level for each in findings), default=OK)
-
-
-def some(names: Sequence[str]) -> str:
-    """The first three names, and how many more there are."""
-    return printable(", ".join(map(brief, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")

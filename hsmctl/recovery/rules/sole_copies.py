@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, Sequence
 
 from hsmctl.base.evidence import Ok
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, some
 from hsmctl.host.rules.user import FULL
-from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, some
+from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence
 from hsmctl.token.rules.replica import Reading
 

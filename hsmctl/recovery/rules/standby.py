@@ -8,12 +8,12 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, counted, some
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.recovery.rules.capacity import RegionQuotas
 from hsmctl.recovery.rules.drill import origin, ready_backups
-from hsmctl.recovery.rules.finding import BAD, MORE_QUOTA, OK, UNKNOWN, WARN, RecoveryFinding, some, unread
+from hsmctl.recovery.rules.finding import BAD, MORE_QUOTA, OK, UNKNOWN, WARN, RecoveryFinding, unread
 from hsmctl.status.rules.drill_leftovers import TAG
 
 _COPY = "backup copy"

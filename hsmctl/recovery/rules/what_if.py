@@ -10,11 +10,11 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted, instant
+from hsmctl.base.text_format import counted, instant, some
 from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.recovery.rules.client_loss import ClientFacts, client_after
-from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, some, unread, worst
+from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.sole_copies import TOPIC, by_evidence, by_readings
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
 from hsmctl.token.rules.replica import Reading

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -11,7 +13,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted
+from hsmctl.base.text_format import brief, counted, some
 from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -19,7 +21,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.run_check import checked
+from hsmctl.sync.commands.run_check import checked, deep_nonce
 from hsmctl.sync.rules.cluster_settings import ClusterSettings, ComparedSetting, compare_settings, settings_of
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.difference import Difference, compare_sides, grade
@@ -37,6 +39,8 @@ class SideRow:
     """Null if none of its replicas could be read."""
     torn: bool
     """Whether its own replicas disagree; `sync check` shows how."""
+    unread: tuple[str, ...]
+    """Why replicas could not be read, one line for each."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +60,17 @@ class DifferentKeyRow:
     """The name of the same key on the other side."""
     grade: str
     """proved or reported."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UncomparedKeyRow:
+    """One key on both sides whose value was not compared: it may be the same key or another one."""
+
+    object_class: str
+    label: str
+    key_id: bytes
+    algorithm: str
+    why: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +97,13 @@ class SyncDiff:
     first: SideRow
     second: SideRow
     common: int
-    """Keys without a known difference."""
+    """Keys without a known difference, whether or not they were compared."""
+    same: int
+    """Keys whose values were compared and are equal."""
+    proved: int
+    """Those of `same` that were verified cryptographically; the others have equal check values or moduli."""
+    deep: bool
+    not_compared: tuple[UncomparedKeyRow, ...]
     keys: tuple[DifferentKeyRow, ...]
     facts: tuple[FactRow, ...]
     """Only for clusters; empty if one side is a single replica."""
@@ -92,22 +113,31 @@ class SyncDiff:
     "diff",
     "hsmctl --lab sync diff hsm-a2b3c4d5e6f hsm-b2b3c4d5e6f",
     "hsmctl -c prod sync diff frankfurt dublin -o json",
+    "hsmctl -c prod sync diff cloudhsm onprem --deep --yes",
 )
 @click.argument("first", type=Completed("replica"))
 @click.argument("second", type=Completed("replica"))
 @timeout_option("10s")
-def diff_sync(session: Session, first: str, second: str, deadline: float) -> int:
+@click.option("--deep", is_flag=True, help="Compare each key by using it once on both sides.")
+@click.option("--yes", is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names.")
+def diff_sync(session: Session, first: str, second: str, deadline: float, *, deep: bool, yes: bool) -> int:
     """Compare the keys of two replicas, tokens or clusters.
+
+    Without --deep, keys are compared by public values and check values. A key without them, or with check values of
+    two vendors, counts as not compared. With --deep each key signs, encrypts or decrypts a random number.
 
     Two clusters are also compared by type, mode, backups and CA (from AWS), and by users, quorum values and trust
     anchors (from a client host). If something cannot be read, it is unknown and the result is incomplete.
     """
     names = (session.place(first), session.place(second))
-    report = checked(session, None, names, deadline, spent=session.age())
+    command = shlex.join(("sync", "diff", first, second))
+    report = checked(
+        session, None, names, deadline, lambda: deep_nonce(session, command, yes=yes) if deep else None, session.age()
+    )
     sides = tuple([each for each in report.readings if _of_side(each, name)] for name in names)
     found = compare_sides(names, (sides[0], sides[1]))
     known, warnings = _facts(session, sides, deadline)
-    answer = _document(found, sides, known)
+    answer = _document(found, sides, known, deep=deep)
     return session.show(DIFF, answer, warnings=tuple(warnings), code=answer.exit)
 
 
@@ -148,16 +178,22 @@ def _facts(
     return compare_settings(settings[first], settings[second]), warnings
 
 
-def _document(found: Difference, sides: Sequence[Sequence[Reading]], known: Sequence[ComparedSetting]) -> SyncDiff:
+def _document(
+    found: Difference, sides: Sequence[Sequence[Reading]], known: Sequence[ComparedSetting], *, deep: bool
+) -> SyncDiff:
     first, second = (_side(reading, side, found) for reading, side in zip(found.report.readings, sides, strict=True))
     keys = tuple(map(_key, found.report.differences))
     unlike, unknown = (sum(fact.same is word for fact in known) for word in (False, None))
     return SyncDiff(
         says=_says(found, unlike, unknown),
-        exit=_exit(found.report.exit_code, unlike, unknown),
+        exit=_exit(found.report.exit_code, unlike, unknown + len(first.unread) + len(second.unread)),
         first=first,
         second=second,
         common=len(found.report.rows) - len(keys),
+        same=len(found.same),
+        proved=sum(row.proved for row in found.same),
+        deep=deep,
+        not_compared=tuple(map(_uncompared, found.uncompared)),
         keys=keys,
         facts=tuple(
             FactRow(
@@ -193,14 +229,31 @@ def _says(found: Difference, unlike: int, unknown: int) -> str:
     says = [f"{counted(count, 'key')} {words}" for words, count in counts.items() if count]
     for count, words in ((unlike, "different"), (unknown, "unknown")):
         says += [f"{counted(count, 'other setting')} {words}"] if count else []
-    alike = len(found.report.rows) - len(found.report.differences)
-    return "; ".join([*says, f"{counted(alike, 'key')} the same"])
+    for rows, words in ((found.same, "the same"), (found.uncompared, "not compared")):
+        says += [f"{counted(len(rows), 'key')} {words}"] if rows else []
+    return "; ".join(says) or "no keys on either side"
 
 
 def _side(reading: Reading, side: Sequence[Reading], found: Difference) -> SideRow:
     name, outcome = reading.replica.name, reading.outcome
     keys = None if isinstance(outcome, Failed) else len(outcome.value.keys)
-    return SideRow(name=name, replicas=tuple(each.replica.name for each in side), keys=keys, torn=name in found.torn)
+    return SideRow(
+        name=name,
+        replicas=tuple(each.replica.name for each in side),
+        keys=keys,
+        torn=name in found.torn,
+        unread=tuple(f"{each.replica}: {each.outcome.error.why}" for each in side if isinstance(each.outcome, Failed)),
+    )
+
+
+def _uncompared(row: ComparedKey) -> UncomparedKeyRow:
+    return UncomparedKeyRow(
+        object_class=row.identity.object_class,
+        label=text(row.identity.label),
+        key_id=row.identity.key_id,
+        algorithm=row.algorithm,
+        why="; ".join(row.reasons) or "no check value that both sides compute in the same way",
+    )
 
 
 def _key(row: ComparedKey) -> DifferentKeyRow:
@@ -220,11 +273,12 @@ def _key(row: ComparedKey) -> DifferentKeyRow:
 
 
 def _lines(found: SyncDiff, page: Page) -> Iterator[str]:
-    mark = (
-        Mark.UNREADABLE if None in (found.first.keys, found.second.keys) else Mark.BAD if found.exit else Mark.REPORTED
-    )
-    yield f"{mark.glyph} {found.says}"
+    yield f"{_mark(found).glyph} {found.says}"
+    if found.same and (found.deep or page.wide):
+        yield f"  {found.proved:,} verified cryptographically, {found.same - found.proved:,} by check value or modulus"
+    yield from _uncompared_lines(found, page)
     for side in (found.first, found.second):
+        yield from (f"{Mark.UNREADABLE.glyph} could not read {line}" for line in side.unread)
         if side.torn:
             yield f"{Mark.ATTENTION.glyph} the replicas of {side.name} disagree: hsmctl sync check {side.name}"
     if found.keys:
@@ -233,6 +287,21 @@ def _lines(found: SyncDiff, page: Page) -> Iterator[str]:
     if unlike := [fact for fact in found.facts if page.wide or not fact.same]:
         yield ""
         yield from _fact_table(found, unlike, page)
+
+
+def _mark(found: SyncDiff) -> Mark:
+    if found.exit:
+        return Mark.BAD if found.exit == ExitCode.NO else Mark.UNREADABLE
+    return Mark.UNPROVEN if found.not_compared else Mark.PROVED if 0 < found.same == found.proved else Mark.REPORTED
+
+
+def _uncompared_lines(found: SyncDiff, page: Page) -> Iterator[str]:
+    """The keys that were not compared, one line for each reason."""
+    for why, count in Counter(row.why for row in found.not_compared).most_common():
+        names = [brief(row.label) or f"id:{row.key_id.hex()}" for row in found.not_compared if row.why == why]
+        yield f"  {count:,} not compared ({', '.join(names) if page.wide else some(names)}): {why}"
+    if found.not_compared and not found.deep:
+        yield "  To compare them by using each key once, add --deep"
 
 
 def _key_table(found: SyncDiff, page: Page) -> list[str]:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from hsmctl.base.errors import UsageError
 from hsmctl.base.fanout import within
+from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
 from hsmctl.sync.commands.check_document import progress
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -36,3 +38,22 @@ def checked(
             session.out.say(progress(reading))
 
     return connection.use(ReplicaChecks).check(replicas, seconds=left, nonce=nonce(), heard=heard)
+
+
+def deep_nonce(session: Session, command: str, *, yes: bool) -> bytes:
+    """The random number that the keys use in this run of a command with --deep.
+
+    Raises:
+        Denied: the context allows no key to be used.
+        UsageError: --yes is missing outside the lab.
+    """
+    context = session.connection.context
+    nonce = session.connection.use(ReplicaChecks).nonce()
+    if context.kind is not ContextKind.LAB and not yes:
+        named = ", ".join(context.deep_allow)
+        raise UsageError(
+            f"{command} --deep",
+            f"it uses each key named {named} once on every replica; HSMs log each use and may count it",
+            f"hsmctl {command} --deep --yes",
+        )
+    return nonce

@@ -6,16 +6,14 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import Unreachable, UsageError
-from hsmctl.base.settings import ContextKind
+from hsmctl.base.errors import Unreachable
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels
 from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, document
-from hsmctl.sync.commands.run_check import checked
-from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.commands.run_check import checked, deep_nonce
 from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
 from hsmctl.sync.rules.comparison import Report
 
@@ -92,7 +90,12 @@ def check_sync(
         return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
     earlier = load(then) if then else None
     report = checked(
-        session, cluster, names, deadline, lambda: _nonce(session, yes=yes) if deep else None, spent=session.age()
+        session,
+        cluster,
+        names,
+        deadline,
+        lambda: deep_nonce(session, "sync check", yes=yes) if deep else None,
+        spent=session.age(),
     )
     drift = _since(earlier, report)
     if keep and then and drift and not drift.kept and keep.exists() and keep.samefile(then):
@@ -120,25 +123,6 @@ noun = Noun(
     check_sync,
     later={verb: f"hsmctl.sync.commands.{module}" for verb, module in _MODULES.items()},
 )
-
-
-def _nonce(session: Session, *, yes: bool) -> bytes:
-    """The random number that the keys use in this run.
-
-    Raises:
-        Denied: the context allows no key to be used.
-        UsageError: --yes is missing outside the lab.
-    """
-    context = session.connection.context
-    nonce = session.connection.use(ReplicaChecks).nonce()
-    if context.kind is not ContextKind.LAB and not yes:
-        named = ", ".join(context.deep_allow)
-        raise UsageError(
-            "sync check --deep",
-            f"it uses each key named {named} once on every replica; HSMs log each use and may count it",
-            "hsmctl sync check --deep --yes",
-        )
-    return nonce
 
 
 def _since(earlier: Baseline | None, report: Report) -> BaselineChanges | None:

@@ -13,7 +13,7 @@ from hsmctl.base.evidence import Failed, Grade, Ok
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report, compare
-from hsmctl.token.rules.key import Identity, Key, MaterialKind
+from hsmctl.token.rules.key import Identity, Key, MaterialKind, ProofKind
 from hsmctl.token.rules.replica import Reading, Replica
 
 
@@ -41,6 +41,17 @@ class Difference:
         """Keys on both sides with a different key value or different attributes."""
         return tuple(row for row in self.report.differences if Cell.MISSING not in row.cells)
 
+    @property
+    def same(self) -> tuple[ComparedKey, ...]:
+        """Keys whose values were compared and are equal."""
+        return tuple(row for row in self.report.rows if set(row.cells) <= {Cell.REPORTED, Cell.PROVED})
+
+    @property
+    def uncompared(self) -> tuple[ComparedKey, ...]:
+        """Keys on both sides of which only name, type and attributes could be compared."""
+        both = (row for row in self.report.rows if Cell.UNREADABLE not in row.cells)
+        return tuple(row for row in both if row.worst is Cell.UNPROVEN)
+
 
 def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequence[Reading]]) -> Difference:
     """Compare two sides, each given by its name and its readings."""
@@ -50,10 +61,11 @@ def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequen
 
 
 def grade(row: ComparedKey) -> Grade:
-    """The grade of a difference: proved by public key bytes, otherwise reported."""
+    """The grade of a difference: proved by public key bytes or by using the keys, otherwise reported."""
     keys = [key for held in row.holdings for key in held]
     shown = any(key.material and key.material.kind is MaterialKind.PUBLIC for key in keys)
-    return Grade.PROVED if row.worst is Cell.DIFFERENT and shown else Grade.REPORTED
+    used = all(key.proof and key.proof.kind is ProofKind.DIGEST for key in keys)
+    return Grade.PROVED if row.worst is Cell.DIFFERENT and (shown or used) else Grade.REPORTED
 
 
 def _merged(name: str, readings: Sequence[Reading]) -> Reading:
