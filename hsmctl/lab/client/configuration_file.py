@@ -19,6 +19,8 @@ UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 PORT = 2223
 NO_DISCOVERY = "lab_no_discovery"
 """A member of a server entry that only the lab has: the client has not learned of other HSMs yet."""
+CERTIFICATE_STORAGE, ECDH_WITHOUT_KDF = "enable_certificate_storage", "enable_ecdh_without_kdf"
+"""Options of the PKCS#11 library. UNCONFIRMED: their names in the file."""
 COMPONENTS = ("cli", "pkcs11")
 """The components installed on the lab's client host."""
 
@@ -28,6 +30,11 @@ class Installation:
     """A folder like /opt/cloudhsm."""
 
     root: Path
+
+    @classmethod
+    def below(cls, host: Path) -> Installation:
+        """The installation in the folder of a client host."""
+        return cls(host / "opt" / "cloudhsm")
 
     @property
     def etc(self) -> Path:
@@ -70,6 +77,34 @@ class ClusterEntry:
     availability_check: bool
     discovers: bool = False
     """Whether the client also connects to HSMs that are not configured."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LibrarySettings:
+    """The settings of the PKCS#11 library; the defaults permit everything."""
+
+    availability_check: bool = False
+    certificate_storage: bool = True
+    ecdh_without_kdf: bool = True
+    retries: bool = True
+
+
+def library_settings(installation: Installation, cluster_id: str) -> LibrarySettings:
+    """The settings for a cluster; the defaults if the client is not configured for it, as in a restore test."""
+    try:
+        entries = [each["cluster"] for each in read(installation.configuration("pkcs11"))["clusters"]]
+    except (SetupError, KeyError, TypeError):
+        return LibrarySettings()
+    for entry in entries:
+        if entry.get("cluster_id") == cluster_id:
+            options = entry.get("options", {})
+            return LibrarySettings(
+                availability_check=not options.get("disable_key_availability_check", False),
+                certificate_storage=options.get(CERTIFICATE_STORAGE, False),
+                ecdh_without_kdf=options.get(ECDH_WITHOUT_KDF, False),
+                retries=entry.get("retry_mode") != "off",
+            )
+    return LibrarySettings()
 
 
 def read(path: Path) -> dict[str, Any]:

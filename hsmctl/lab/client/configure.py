@@ -14,7 +14,14 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hsmctl.lab.client.answer import SetupError, setup_error_text
-from hsmctl.lab.client.configuration_file import Installation, read, server_entries, write
+from hsmctl.lab.client.configuration_file import (
+    CERTIFICATE_STORAGE,
+    ECDH_WITHOUT_KDF,
+    Installation,
+    read,
+    server_entries,
+    write,
+)
 
 Entry = dict[str, Any]
 _MUTUAL = {"client_cert_hsm_tls_file": "client_cert_hsm_tls_path", "client_key_hsm_tls_file": "client_key_hsm_tls_path"}
@@ -49,7 +56,8 @@ def _parser(component: str) -> argparse.ArgumentParser:
     parser = _Parser(prog=f"configure-{component}", allow_abbrev=False)
     parser.add_argument("-a", nargs="+", metavar="IP", dest="addresses")
     _add_cluster_options(parser)
-    for name in ("key-availability-check", "validate-key-at-init"):
+    own = ("certificate-storage", "ecdh-without-kdf") if component == "pkcs11" else ()
+    for name in ("key-availability-check", "validate-key-at-init", *own):
         parser.add_argument(f"--disable-{name}", dest=name.replace("-", "_"), action="store_false", default=None)
         parser.add_argument(f"--enable-{name}", dest=name.replace("-", "_"), action="store_true")
     parser.add_argument("--default-retry-mode", choices=("off", "standard"))
@@ -115,6 +123,9 @@ def _set(cluster: Entry, asked: argparse.Namespace) -> None:
     options = cluster.setdefault("options", {})
     if getattr(asked, "key_availability_check", None) is not None:
         options["disable_key_availability_check"] = not asked.key_availability_check
+    for member in (CERTIFICATE_STORAGE, ECDH_WITHOUT_KDF):
+        if (enabled := getattr(asked, member.removeprefix("enable_"), None)) is not None:
+            options[member] = enabled
     if getattr(asked, "default_retry_mode", None):
         cluster["retry_mode"] = asked.default_retry_mode
 

@@ -12,7 +12,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hsmctl.lab.client.configuration_file import (
+    CERTIFICATE_STORAGE,
     COMPONENTS,
+    ECDH_WITHOUT_KDF,
     PORT,
     UNCONFIGURED,
     Installation,
@@ -29,7 +31,7 @@ _PUBLIC_MODE = 0o644
 
 def install(folder: Path) -> Installation:
     """Install the tools below the client host's folder; launcher scripts are always replaced."""
-    installation = Installation(folder / "opt" / "cloudhsm")
+    installation = Installation.below(folder)
     for each in (installation.bin, installation.etc, installation.run):
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
     root, role = str(installation.root), _role(folder)
@@ -42,15 +44,26 @@ def install(folder: Path) -> Installation:
 
 
 def configure(installation: Installation, cluster_id: str, addresses: Sequence[str], authority: bytes) -> None:
-    """Configure the HSM addresses and the CA for every component that is not configured yet."""
+    """Configure the HSM addresses and the CA for every component that is not configured yet.
+
+    Once for a lab, the library's optional features are turned on and, with one HSM, the key availability check off.
+    """
+    library = read(installation.configuration("pkcs11"))["clusters"][0]["cluster"]
+    first_time = CERTIFICATE_STORAGE not in library.get("options", {})
     if not installation.customer_ca.exists():
         write_private(installation.customer_ca, authority)
         installation.customer_ca.chmod(_PUBLIC_MODE)
     for component in COMPONENTS:
         document = read(installation.configuration(component))
         entry = document["clusters"][0]["cluster"]
-        if [each["hostname"] for each in entry["servers"]] == [UNCONFIGURED]:
+        is_new = [each["hostname"] for each in entry["servers"]] == [UNCONFIGURED]
+        if is_new:
             entry |= {"cluster_id": cluster_id, "servers": server_entries(addresses)}
+        if first_time and len(addresses) == 1:
+            entry.setdefault("options", {})["disable_key_availability_check"] = True
+        if first_time and component == "pkcs11":
+            entry.setdefault("options", {}).update({CERTIFICATE_STORAGE: True, ECDH_WITHOUT_KDF: True})
+        if is_new or first_time:
             write(installation.configuration(component), document)
 
 

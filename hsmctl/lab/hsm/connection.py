@@ -56,6 +56,7 @@ class ClientConnection(Conversation):
             if op == key_requests.LISTING:
                 yield from self._answer_listing(request.get("id"), args)
                 return
+        self.hsm.node.library.begin_request()
         with self.hsm.restart_lock.shared():
             yield from super().answer(request)
 

@@ -23,7 +23,6 @@ from hsmctl.agent.frame import Malformed
 from hsmctl.agent.inventory import Module, ModuleSession, Refused, TokenOperation
 from hsmctl.agent.proof import LISTINGS
 from hsmctl.lab.hsm.connection import ClientConnection
-from hsmctl.lab.hsm.limits import check_size
 from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.policy import Enforcement
 from hsmctl.lab.network.packet_filter import block_clients, lab_address, unblock_clients
@@ -176,8 +175,7 @@ class _ConnectionHandler:
         return self._node.authenticate(self._client, user, password, token.get("tokens"))
 
     def _check(self, arguments: Mapping[str, Any]) -> None:
-        """Check that CloudHSM would create the key."""
-        check_size(arguments)
+        """Check that CloudHSM has room for the key."""
         self._node.key_limits.check(arguments)
 
     def _reporting(self, operation: TokenOperation, check: _Check, *, destroys: bool = False) -> TokenOperation:

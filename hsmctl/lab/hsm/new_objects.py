@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from hsmctl.agent.operations_create import CURVES
 from hsmctl.lab.hsm import key_attributes
@@ -30,7 +29,8 @@ from hsmctl.lab.hsm.object_file import (
     boolean_attribute,
     number_attribute,
 )
-from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.key import CLASSES, KeyKind, KeySpec
+from hsmctl.token.rules.key_purpose import HALVES, attributes_for
 
 _CKA_MODULUS_BITS, _CKA_KEY_GEN_MECHANISM = 0x121, 0x166
 _MECHANISMS = {KeyKind.AES: 0x1080, KeyKind.RSA: 0x0000, KeyKind.EC: 0x1040}
@@ -44,26 +44,13 @@ _FLAGS = {
 }
 _ALL = "token private local modifiable copyable destroyable"
 _HIDDEN = "sensitive always-sensitive never-extractable"
-_PUBLIC, _PRIVATE = f"{_ALL} verify verify-recover", f"{_ALL} {_HIDDEN} sign sign-recover"
-_NOT_PRIVATE = "extractable wrap-with-trusted always-authenticate"
-
-
-class _Flags(NamedTuple):
-    """The names of the boolean attributes that are set, and of those that are not."""
-
-    on: str
-    off: str
-
-
-_DEFAULTS = {
-    (KeyKind.AES, CKO_SECRET_KEY): _Flags(
-        f"{_ALL} {_HIDDEN} encrypt decrypt wrap unwrap sign verify", "extractable wrap-with-trusted trusted derive"
-    ),
-    (KeyKind.RSA, CKO_PUBLIC_KEY): _Flags(f"{_PUBLIC} encrypt wrap", "trusted derive"),
-    (KeyKind.RSA, CKO_PRIVATE_KEY): _Flags(f"{_PRIVATE} decrypt unwrap", f"{_NOT_PRIVATE} derive"),
-    (KeyKind.EC, CKO_PUBLIC_KEY): _Flags(_PUBLIC, "trusted derive encrypt wrap"),
-    (KeyKind.EC, CKO_PRIVATE_KEY): _Flags(f"{_PRIVATE} derive", f"{_NOT_PRIVATE} decrypt unwrap"),
+_ON = {CKO_SECRET_KEY: f"{_ALL} {_HIDDEN}", CKO_PUBLIC_KEY: _ALL, CKO_PRIVATE_KEY: f"{_ALL} {_HIDDEN}"}
+_OFF = {
+    CKO_SECRET_KEY: "encrypt decrypt wrap unwrap sign verify derive extractable wrap-with-trusted trusted",
+    CKO_PUBLIC_KEY: "encrypt wrap verify verify-recover derive trusted",
+    CKO_PRIVATE_KEY: "decrypt unwrap sign sign-recover derive extractable wrap-with-trusted always-authenticate",
 }
+"""By class: the boolean attributes that are false, unless they are uses of the key."""
 _OF_KEYS = {0x110: Kind.BYTES, 0x111: Kind.BYTES, 0x40000600: Kind.MECHANISMS}
 """CKA_START_DATE, CKA_END_DATE, CKA_ALLOWED_MECHANISMS."""
 _OF_PAIRS = {0x101: Kind.BYTES, 0x129: Kind.BYTES}
@@ -78,7 +65,7 @@ _EMPTY = {
 
 
 def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
-    """A secret key, or a public and a private key in this order; not extractable, and with the default uses."""
+    """A secret key, or a public and a private key in this order; not extractable, and with the uses that it names."""
     if spec.kind is KeyKind.AES:
         secret = secrets.token_bytes(int(spec.size) // 8)
         values = {CKA_VALUE: secret, CKA_CHECK_VALUE: secret_check_value(spec.kind, secret)}
@@ -96,14 +83,14 @@ def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
 def _object(
     spec: KeySpec, object_class: int, size: Mapping[int, int], values: Values, token_key: bytes
 ) -> StoredObject:
-    flags = _DEFAULTS[spec.kind, object_class]
+    uses = (spec.attributes or attributes_for(spec.kind))[HALVES[CLASSES[object_class]]]
     attributes = {
         CKA_CLASS: number_attribute(object_class),
         CKA_KEY_TYPE: number_attribute(key_attributes.NUMBERS[spec.kind]),
         _CKA_KEY_GEN_MECHANISM: number_attribute(_MECHANISMS[spec.kind]),
         **{code: number_attribute(value) for code, value in size.items()},
-        **{_FLAGS[name]: boolean_attribute(on=True) for name in flags.on.split()},
-        **{_FLAGS[name]: boolean_attribute(on=False) for name in flags.off.split()},
+        **{_FLAGS[name]: boolean_attribute(on=True) for name in _ON[object_class].split()},
+        **{_FLAGS[name]: boolean_attribute(on=uses.get(name, False)) for name in _OFF[object_class].split()},
         **{code: Attribute(kind, b"") for code, kind in _EMPTY[object_class].items()},
     }
     named = {**values, CKA_LABEL: spec.label, CKA_ID: spec.key_id}

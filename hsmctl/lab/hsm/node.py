@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,6 +18,7 @@ from hsmctl.lab.hsm.administration import LOGIN_FAILED, Administration, ClientLo
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
 from hsmctl.lab.hsm.key_listing import KeyListing
 from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.library import Library
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
@@ -54,6 +55,7 @@ class Node:
         self.lock = ModuleLock(folder.tokens)
         """Held during every call into the module."""
         self.module = Module(str(module_path()))
+        self.library = Library(folder, self.record, self._sessions_of_others)
         self.key_limits = KeyLimits(folder.tokens, limits(self.record.place.hsm_type))
         self.delay = 0.0
         """Seconds by which every answer is delayed."""
@@ -79,6 +81,7 @@ class Node:
         unsettled = self._repair()
         self.folder.configure()
         os.environ["SOFTHSM2_CONF"] = str(self.folder.configuration)
+        self.module = self.library.install(self.module)
         self.module.initialize()
         for entry in unsettled:
             self.send_event(_change_event(entry))
@@ -149,7 +152,8 @@ class Node:
             self.key_limits.check(wanted)
             call, names = self.begin(user), tuple[str, ...]()
             try:
-                generate(self.module, self._sessions[user], wanted)
+                with self.library.bypassed():
+                    generate(self.module, self._sessions[user], wanted)
                 names = tuple({*object_files(self.folder.tokens / user)} - call.before)
                 set_attributes(names)
             except Refused:
@@ -211,6 +215,14 @@ class Node:
             self.send_event({"event": "said", "text": sentence})
         there = set(object_files(token))
         return self._outbox.finish(entry, tuple(name for name in entry.names or () if name in there))
+
+    def _sessions_of_others(self, slot: int) -> Iterator[int]:
+        """A logged-in session of each user who has objects, except for the user of this slot."""
+        for user, access in self.record.tokens.items():
+            if access.slot != slot and self.count_objects(user):
+                if user not in self._sessions:
+                    self._log_in(user)
+                yield self._sessions[user].handle
 
     def _restart_module(self) -> None:
         self.module.finalize()

@@ -18,8 +18,20 @@ from hsmctl.lab.hsm.object_file import CKA_LABEL, StoredObject
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import write_object
 from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind, KeySpec
+from hsmctl.token.rules.key_purpose import Purpose, attributes_for
 
-_USES = ("db-kek", "tls-web", "jwt-sign", "backup-wrap", "pin-block", "code-sign", "tokenize", "card-iss")
+_AES_PURPOSES = {
+    "db-kek": Purpose.KEK,
+    "tls-web": Purpose.DATA,
+    "jwt-sign": Purpose.SIGN,
+    "backup-wrap": Purpose.KEK,
+    "pin-block": Purpose.DATA,
+    "code-sign": Purpose.SIGN,
+    "tokenize": Purpose.DATA,
+    "card-iss": Purpose.SIGN,
+}
+"""The beginnings of the labels, and what an AES key with such a label is for. Key pairs sign."""
+_CURVES = ("P-256", "P-256", "P-384", "P-521", "P-256")
 _RSA_PAIRS = 4
 """Few, because they take the longest to generate."""
 _ONLY_AES_FROM = 6_600
@@ -27,12 +39,13 @@ _ONLY_AES_FROM = 6_600
 
 
 def seed_specs(count: int) -> tuple[KeySpec, ...]:
-    """`count` keys like those of a production cluster: mostly AES, some EC pairs, at most four RSA pairs."""
+    """`count` keys as a well-run FIPS cluster has them, each for one purpose: mostly AES, some EC and RSA pairs."""
     specs = []
-    for number, use in enumerate(islice(cycle(_USES), count)):
+    for number, use in enumerate(islice(cycle(_AES_PURPOSES), count)):
         kind, size = _seed_kind(number)
         label = f"{use}-{number:03d}".encode()
-        specs.append(KeySpec(kind=kind, size=size, label=label, key_id=number.to_bytes(4, "big")))
+        uses = attributes_for(kind, Purpose.SIGN if kind in PAIRED else _AES_PURPOSES[use])
+        specs.append(KeySpec(kind=kind, size=size, label=label, key_id=number.to_bytes(4, "big"), attributes=uses))
     return tuple(specs)
 
 
@@ -81,5 +94,5 @@ def _seed_kind(number: int) -> tuple[KeyKind, str]:
     if number % 8 == 1 and number // 8 < _RSA_PAIRS:
         return KeyKind.RSA, "2048"
     if number % 8 in (2, 5) and number < _ONLY_AES_FROM:
-        return KeyKind.EC, SIZES[KeyKind.EC][number // 8 % len(SIZES[KeyKind.EC])]
+        return KeyKind.EC, _CURVES[number // 8 % len(_CURVES)]
     return KeyKind.AES, SIZES[KeyKind.AES][number % 3]

@@ -1,0 +1,414 @@
+"""CloudHSM's PKCS#11 library (SDK 5.18) in front of SoftHSM: its name, what it shows, and what it refuses.
+
+SoftHSM's function list is replaced in the process of an HSM, so the emulation sees exactly the calls that the real
+library would get. Its settings are those of `configure-pkcs11` on the lab's client host. Callers hold the lock.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import cached_property, lru_cache, partial
+from inspect import signature
+from traceback import print_exc
+
+from hsmctl.agent.inventory import Module, Refused
+from hsmctl.lab.client.configuration_file import Installation, LibrarySettings, library_settings
+from hsmctl.lab.folder import LabFolder, NodeFolder
+from hsmctl.lab.hsm import library_mechanisms as mechanisms
+from hsmctl.lab.hsm import library_templates as templates
+from hsmctl.lab.hsm.library_calls import (
+    NO,
+    UNAVAILABLE,
+    YES,
+    Cka,
+    Ckr,
+    Failed,
+    Mechanism,
+    SoftHsm,
+    data_at,
+    deliver,
+    packed,
+    template_at,
+    words,
+)
+from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, Call, Form
+from hsmctl.lab.hsm.record import NodeRecord
+
+_CERTIFICATES = 60
+"""Most certificates in a cluster."""
+_READS, _WRITES = 10, 1
+"""Operations on certificates in a second, for each HSM."""
+_CKF_RW_SESSION = 0x2
+_GENERATED = {
+    mechanisms.AES_KEY: templates.AES,
+    mechanisms.GENERIC_KEY: templates.GENERIC,
+    mechanisms.DES3_KEY: templates.DES3,
+    mechanisms.RSA_PAIR: templates.RSA,
+    mechanisms.EC_PAIR: templates.EC,
+}
+"""Key type by mechanism."""
+_SAME_PUBLIC_KEY = (Cka.LABEL, Cka.ID, Cka.MODULUS, Cka.EC_POINT)
+
+
+@dataclass(slots=True)
+class _Operation:
+    """A signature or an encryption that a session has begun."""
+
+    mechanism: int
+    key: int
+    oaep_hash: str = ""
+    length: int = 0
+    """Bytes of input so far."""
+
+
+class _Cluster:
+    """The client's settings and the number of HSMs; read at most once for a request."""
+
+    def __init__(self, folder: NodeFolder, record: NodeRecord) -> None:
+        self._folder = folder
+        self._record = record
+
+    @cached_property
+    def settings(self) -> LibrarySettings:
+        client = Installation.below(LabFolder(self._folder.path.parent.parent).client)
+        return library_settings(client, self._record.place.cluster_id)
+
+    @cached_property
+    def hsms(self) -> int:
+        return max(1, sum(1 for _ in self._record.members(self._folder)))
+
+
+class Library:
+    """The emulated library of one HSM's process."""
+
+    def __init__(self, folder: NodeFolder, record: NodeRecord, others: Callable[[int], Iterable[int]]) -> None:
+        """`others` gives, for a slot, a logged-in session of every other user who has objects."""
+        self._folder, self._record, self._others = folder, record, others
+        self._fips = record.place.mode == "FIPS"
+        self._cluster = _Cluster(folder, record)
+        self._bypassed = False
+        self._slots: dict[int, int] = {}
+        self._forms: dict[int, Form] = {}
+        self._found: dict[int, list[int]] = {}
+        self._foreign: dict[int, set[int]] = {}
+        """By slot: the public keys of other users that it has found."""
+        self._operations: dict[tuple[int, str], _Operation] = {}
+        self._recent: dict[int, deque[float]] = {_READS: deque(), _WRITES: deque()}
+
+    def install(self, module: Module) -> Module:
+        """Replace the functions of a loaded SoftHSM, once in a process; returns a module that calls the new ones."""
+        self._softhsm = SoftHsm(module.table)
+        self._read_attributes = self._softhsm.typed("C_GetAttributeValue", 4)
+        for name, function in self._functions().items():
+            arity = len(signature(function).parameters)
+            self._softhsm.replace(name, arity, partial(self._answer, function, self._softhsm.typed(name, arity)))
+        return Module(module.path)
+
+    def begin_request(self) -> None:
+        """Read the settings and count the HSMs again when they are needed next."""
+        self._cluster = _Cluster(self._folder, self._record)
+
+    @contextmanager
+    def bypassed(self) -> Iterator[None]:
+        """Let calls reach SoftHSM unchanged: cloudhsm-cli does not use this library."""
+        self._bypassed = True
+        try:
+            yield
+        finally:
+            self._bypassed = False
+
+    def _functions(self) -> dict[str, Callable[..., int | None]]:
+        return {
+            "C_Initialize": self._initialize,
+            "C_GetInfo": self._info,
+            "C_GetTokenInfo": self._token_info,
+            "C_GetMechanismList": _mechanism_list,
+            "C_GetMechanismInfo": _mechanism_info,
+            "C_OpenSession": self._open,
+            "C_CloseSession": self._close,
+            "C_CreateObject": self._create,
+            "C_DestroyObject": self._destroy,
+            "C_GetAttributeValue": self._attributes,
+            "C_SetAttributeValue": self._set_attributes,
+            "C_FindObjectsInit": self._begin_search,
+            "C_FindObjects": self._search,
+            "C_FindObjectsFinal": self._end_search,
+            "C_GenerateKey": self._generate,
+            "C_GenerateKeyPair": self._generate_pair,
+            "C_WrapKey": self._wrap,
+            "C_UnwrapKey": self._unwrap,
+            "C_DeriveKey": self._derive,
+            **{f"C_{use}Init": partial(self._begin, use) for use in ("Encrypt", "Decrypt", "Sign", "Verify")},
+            **{f"C_{use}": partial(self._run, use) for use in ("Encrypt", "Decrypt", "Sign", "Verify")},
+            **{f"C_{use}Update": partial(self._update, use) for use in ("Sign", "Verify")},
+            **{f"C_{use}Final": partial(self._finish, use) for use in ("Sign", "Verify")},
+        }
+
+    def _answer(self, function: Callable[..., int | None], original: Callable[..., int], *arguments: int) -> int:
+        """The return value of a call. An exception must not reach ctypes, which would return CKR_OK."""
+        try:
+            return (original if self._bypassed else function)(*arguments) or 0
+        except Failed as failed:
+            return failed.value
+        except (LookupError, OSError, Refused, TypeError, ValueError):
+            print_exc()
+            return Ckr.GENERAL_ERROR
+
+    def _initialize(self, arguments: int) -> None:
+        for by_handle in (self._slots, self._forms, self._found, self._foreign, self._operations):
+            by_handle.clear()
+        self._softhsm.call("C_Initialize", arguments)
+
+    def _info(self, info: int) -> None:
+        self._softhsm.call("C_GetInfo", info)
+        ctypes.memmove(info + 2, b"CloudHSM".ljust(32), 32)
+
+    def _token_info(self, slot: int, info: int) -> None:
+        self._softhsm.call("C_GetTokenInfo", slot, info)
+        ctypes.memmove(info + 32, b"Marvell".ljust(32) + b"LS2 (lab)".ljust(16), 48)
+
+    def _open(self, slot: int, flags: int, application: int, notify: int, session: int) -> None:
+        if not flags & _CKF_RW_SESSION:
+            raise Failed(Ckr.FUNCTION_FAILED)
+        self._softhsm.call("C_OpenSession", slot, flags, application, notify, session)
+        self._slots[words(session)[0]] = slot
+
+    def _close(self, session: int) -> None:
+        self._slots.pop(session, None)
+        self._found.pop(session, None)
+        for use in ("Encrypt", "Decrypt", "Sign", "Verify"):
+            self._operations.pop((session, use), None)
+        self._softhsm.call("C_CloseSession", session)
+
+    def _create(self, session: int, address: int, count: int, made: int) -> None:
+        template = template_at(address, count)
+        if Form.of(template).object_class == CERTIFICATE:
+            self._check_certificate(session, template)
+        else:
+            template = self._template(Call.CREATE, Form.of(template), template)
+        self._softhsm.call("C_CreateObject", session, template, made)
+
+    def _destroy(self, session: int, handle: int) -> None:
+        if handle in self._foreign.get(self._slots.get(session, 0), ()):
+            raise Failed(Ckr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
+        if self._form(session, handle).object_class == CERTIFICATE:
+            self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+        self._softhsm.call("C_DestroyObject", session, handle)
+        self._forms.pop(handle, None)
+
+    def _attributes(self, session: int, handle: int, address: int, count: int) -> int:
+        form = self._form(session, handle)
+        if form.object_class == CERTIFICATE:
+            self._keep_rate(_READS, Ckr.DEVICE_ERROR)
+        value, fields = self._read_attributes(session, handle, address, count), words(address, 3 * count)
+        asked = tuple(fields[::3])
+        for place in _missing_places(form, asked):
+            fields[3 * place + 2], value = UNAVAILABLE, value or Ckr.ATTRIBUTE_TYPE_INVALID
+        if form.key_type == templates.EDWARDS and Cka.KEY_TYPE in asked:
+            _, target, length = fields[3 * asked.index(Cka.KEY_TYPE) :][:3]
+            if target and length != UNAVAILABLE:
+                words(target)[0] = templates.EC
+        return value
+
+    def _set_attributes(self, session: int, handle: int, address: int, count: int) -> None:
+        if self._form(session, handle).object_class != CERTIFICATE:
+            raise Failed(Ckr.FUNCTION_NOT_SUPPORTED)
+        self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+        self._softhsm.call("C_SetAttributeValue", session, handle, address, count)
+
+    def _begin_search(self, session: int, address: int, count: int) -> None:
+        template = template_at(address, count)
+        self._found[session] = self._softhsm.find(session, template)
+        if Form.of(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
+            foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: packed(PUBLIC), Cka.TOKEN: YES})
+            self._foreign.setdefault(self._slots[session], set()).update(foreign)
+            self._found[session] += foreign
+
+    def _public_keys_of_others(self, session: int, template: dict[int, bytes]) -> list[int]:
+        """Their handles work in every session, because all tokens have one key. A shared key is found only once."""
+
+        def by_value(at: int) -> dict[object, int]:
+            handles = self._softhsm.find(at, template)
+            return {tuple(self._softhsm.read(at, each, part) for part in _SAME_PUBLIC_KEY): each for each in handles}
+
+        found = {key: each for other in self._others(self._slots[session]) for key, each in by_value(other).items()}
+        own = by_value(session) if found else {}
+        return [each for key, each in found.items() if key not in own]
+
+    def _search(self, session: int, address: int, most: int, count: int) -> None:
+        page, self._found[session] = self._found[session][:most], self._found[session][most:]
+        words(address, len(page))[:], words(count)[0] = page, len(page)
+
+    def _end_search(self, session: int) -> None:
+        self._found.pop(session, None)
+
+    def _generate(self, session: int, mechanism: int, address: int, count: int, made: int) -> None:
+        form = Form(SECRET, _generated_type(mechanism))
+        template = self._template(Call.GENERATE, form, template_at(address, count))
+        self._softhsm.call("C_GenerateKey", session, mechanism, template, made)
+
+    def _generate_pair(
+        self, session: int, mechanism: int, public: int, publics: int, private: int, privates: int, one: int, other: int
+    ) -> None:
+        key_type, how = _generated_type(mechanism), Mechanism.at(mechanism)
+        shown = self._template(Call.GENERATE, Form(PUBLIC, key_type), template_at(public, publics))
+        hidden = self._template(Call.GENERATE, Form(PRIVATE, key_type), template_at(private, privates))
+        if shown.get(Cka.EC_PARAMS) == templates.ED25519:
+            how = Mechanism(mechanisms.EDWARDS_PAIR)
+            for template in (shown, hidden):
+                template.pop(Cka.KEY_TYPE, None)
+        self._softhsm.call("C_GenerateKeyPair", session, how, shown, hidden, one, other)
+
+    def _wrap(self, session: int, mechanism: int, by: int, key: int, address: int, length: int) -> None:
+        self._check_available(session, by)
+        how = Mechanism.at(mechanism)
+        if not address:  # a wrap that only measures must not use up the IV
+            words(length)[0] = 8192
+            return
+        deliver(mechanisms.KeyWraps(self._softhsm, session).wrap(how, by, key), address, length)
+
+    def _unwrap(
+        self, session: int, mechanism: int, by: int, data: int, length: int, address: int, count: int, made: int
+    ) -> None:
+        self._check_available(session, by)
+        template = template_at(address, count)
+        template = self._template(Call.UNWRAP, Form.of(template), template)
+        mechanisms.KeyWraps(self._softhsm, session).unwrap(
+            Mechanism.at(mechanism), by, data_at(data, length), template, made
+        )
+
+    def _derive(self, session: int, mechanism: int, by: int, address: int, count: int, made: int) -> None:
+        if Mechanism.at(mechanism).number != mechanisms.ECDH:
+            raise Failed(Ckr.MECHANISM_INVALID)
+        if not self._cluster.settings.ecdh_without_kdf:
+            raise Failed(Ckr.MECHANISM_PARAM_INVALID)  # UNCONFIRMED: the return value
+        self._check_available(session, by)
+        template = template_at(address, count)
+        if Cka.VALUE_LEN not in template:
+            raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+        template = self._template(Call.DERIVE, Form(SECRET, Form.of(template).key_type), template)
+        self._softhsm.call("C_DeriveKey", session, mechanism, by, template, made)
+
+    def _begin(self, use: str, session: int, mechanism: int, key: int) -> None:
+        how = Mechanism.at(mechanism)
+        native = mechanisms.for_softhsm(how, signs=use in ("Sign", "Verify"))
+        self._check_available(session, key)
+        if self._fips and (use, how.number) == ("Sign", mechanisms.ECDSA_SHA1):
+            raise Failed(Ckr.FUNCTION_FAILED)
+        if (use, how.number) == ("Encrypt", mechanisms.GCM):
+            mechanisms.generate_iv(how)
+        oaep_hash = mechanisms.oaep_hash(how) if how.number == mechanisms.OAEP else ""
+        self._softhsm.call(f"C_{use}Init", session, native, key)
+        self._operations[session, use] = _Operation(how.number, key, oaep_hash)
+
+    def _run(self, use: str, session: int, data: int, size: int, address: int, length: int) -> None:
+        """C_Encrypt, C_Decrypt, C_Sign or C_Verify. SoftHSM is always called, because that ends its operation."""
+        operation = self._operations[session, use]
+        if operation.oaep_hash and address:
+            deliver(self._oaep(use, session, operation, data_at(data, size)), address, length)
+            return
+        try:
+            self._softhsm.call(f"C_{use}", session, data, size, address, length)
+        finally:
+            if address:
+                operation.length = size
+                self._check_result(use, operation)
+
+    def _oaep(self, use: str, session: int, operation: _Operation, data: bytes) -> bytes:
+        if use == "Decrypt":
+            block = self._softhsm.output("C_Decrypt", session, data, len(data))
+            return mechanisms.oaep_decoded(block, operation.oaep_hash)
+        self._softhsm.output("C_Encrypt", session, YES, 1)
+        return mechanisms.KeyWraps(self._softhsm, session).oaep_encrypted(operation.key, operation.oaep_hash, data)
+
+    def _update(self, use: str, session: int, data: int, size: int) -> None:
+        self._softhsm.call(f"C_{use}Update", session, data, size)
+        self._operations[session, use].length += size
+
+    def _finish(self, use: str, session: int, address: int, length: int) -> None:
+        self._softhsm.call(f"C_{use}Final", session, address, length)
+        if address:
+            self._check_result(use, self._operations[session, use])
+
+    def _check_result(self, use: str, operation: _Operation) -> None:
+        if operation.length > mechanisms.LONGEST_INPUT.get(operation.mechanism, operation.length):
+            raise Failed(Ckr.DATA_LEN_RANGE)  # UNCONFIRMED: the return value
+        if self._fips and (use, operation.mechanism) == ("Decrypt", mechanisms.RSA_PKCS):
+            raise Failed(Ckr.ENCRYPTED_DATA_INVALID)
+
+    def _template(self, call: Call, form: Form, template: dict[int, bytes]) -> dict[int, bytes]:
+        complete = templates.key_template(call, form, template, fips=self._fips)
+        if template.get(Cka.TOKEN, NO) != NO and self._lacks_second_hsm():
+            raise Failed(Ckr.FUNCTION_FAILED)
+        return complete
+
+    def _check_available(self, session: int, key: int) -> None:
+        """The key availability check, which does not apply to session keys."""
+        if self._lacks_second_hsm() and self._softhsm.read(session, key, Cka.TOKEN) == YES:
+            raise Failed(Ckr.FUNCTION_FAILED)
+
+    def _lacks_second_hsm(self) -> bool:
+        return self._cluster.settings.availability_check and self._cluster.hsms < 2
+
+    def _check_certificate(self, session: int, template: dict[int, bytes]) -> None:
+        if not self._cluster.settings.certificate_storage or self._record.place.hsm_type == "hsm1.medium":
+            raise Failed(Ckr.FUNCTION_FAILED)
+        templates.check_certificate(template)
+        sessions = (session, *self._others(self._slots[session]))
+        if sum(len(self._softhsm.find(each, {Cka.CLASS: packed(CERTIFICATE)})) for each in sessions) >= _CERTIFICATES:
+            raise Failed(Ckr.FUNCTION_FAILED)
+        self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+
+    def _keep_rate(self, rate: int, refusal: Ckr) -> None:
+        """Count an operation on certificates. Above the rate it takes longer, or fails if retries are off."""
+        recent, now = self._recent[rate], time.monotonic()
+        while recent and recent[0] <= now - 1:
+            recent.popleft()
+        if len(recent) >= rate * self._cluster.hsms:
+            if not self._cluster.settings.retries:
+                raise Failed(refusal)
+            time.sleep(recent.popleft() + 1 - now)
+        recent.append(time.monotonic())
+
+    def _form(self, session: int, handle: int) -> Form:
+        if (form := self._forms.get(handle)) is None:
+            values = (ctypes.c_ulong * 2)(UNAVAILABLE, UNAVAILABLE)
+            size, address = len(packed(0)), ctypes.addressof(values)
+            fields = (ctypes.c_ulong * 6)(Cka.CLASS, address, size, Cka.KEY_TYPE, address + size, size)
+            self._read_attributes(session, handle, ctypes.addressof(fields), 2)
+            form = Form(*values)
+            if form.object_class != UNAVAILABLE:
+                self._forms[handle] = form
+        return form
+
+
+@lru_cache(maxsize=256)
+def _missing_places(form: Form, asked: tuple[int, ...]) -> list[int]:
+    """Which of the attributes that a caller reads such an object does not have on CloudHSM."""
+    return [place for place, attribute in enumerate(asked) if not templates.has_attribute(Call.READ, form, attribute)]
+
+
+def _generated_type(mechanism: int) -> int:
+    key_type = _GENERATED.get(Mechanism.at(mechanism).number)
+    if key_type is None:
+        raise Failed(Ckr.MECHANISM_INVALID)
+    return key_type
+
+
+def _mechanism_list(_slot: int, address: int, count: int) -> None:
+    room, words(count)[0] = words(count)[0], len(mechanisms.LISTED)
+    if address and room < len(mechanisms.LISTED):
+        raise Failed(Ckr.BUFFER_TOO_SMALL)
+    if address:
+        words(address, len(mechanisms.LISTED))[:] = list(mechanisms.LISTED)
+
+
+def _mechanism_info(_slot: int, number: int, info: int) -> None:
+    if number not in mechanisms.LISTED:
+        raise Failed(Ckr.MECHANISM_INVALID)
+    words(info, 3)[:] = mechanisms.LISTED[number]

@@ -1,0 +1,239 @@
+"""SoftHSM's own PKCS#11 functions, and the C structures that the emulated CloudHSM library reads and writes.
+
+Pointers are passed as numbers: CK_ULONG is as wide as a pointer on every system that the lab runs on.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+from hsmctl.agent.ckr import numbers
+
+WORD = ctypes.c_ulong
+UNAVAILABLE = WORD(-1).value
+"""CK_UNAVAILABLE_INFORMATION."""
+YES, NO = b"\1", b"\0"
+Template = Mapping[int, bytes]
+"""Values by CKA_*."""
+
+_PLACES = numbers("""
+    C_Initialize 01 C_GetInfo 03 C_GetTokenInfo 07 C_GetMechanismList 08 C_GetMechanismInfo 09 C_OpenSession 0D
+    C_CloseSession 0E C_CreateObject 15 C_CopyObject 16 C_DestroyObject 17 C_GetAttributeValue 19
+    C_SetAttributeValue 1A C_FindObjectsInit 1B C_FindObjects 1C C_FindObjectsFinal 1D C_EncryptInit 1E C_Encrypt 1F
+    C_DecryptInit 22 C_Decrypt 23 C_SignInit 2B C_Sign 2C C_SignUpdate 2D C_SignFinal 2E C_VerifyInit 31 C_Verify 32
+    C_VerifyUpdate 33 C_VerifyFinal 34 C_GenerateKey 3B C_GenerateKeyPair 3C C_WrapKey 3D C_UnwrapKey 3E C_DeriveKey 3F
+""")
+"""Places in CK_FUNCTION_LIST."""
+_ROOM = 8192
+
+
+class Ckr(IntEnum):
+    """The return values that the emulation gives."""
+
+    GENERAL_ERROR = 0x05
+    FUNCTION_FAILED = 0x06
+    ATTRIBUTE_READ_ONLY = 0x10
+    ATTRIBUTE_TYPE_INVALID = 0x12
+    ATTRIBUTE_VALUE_INVALID = 0x13
+    ACTION_PROHIBITED = 0x1B
+    DATA_LEN_RANGE = 0x21
+    DEVICE_ERROR = 0x30
+    ENCRYPTED_DATA_INVALID = 0x40
+    FUNCTION_NOT_SUPPORTED = 0x54
+    KEY_FUNCTION_NOT_PERMITTED = 0x68
+    MECHANISM_INVALID = 0x70
+    MECHANISM_PARAM_INVALID = 0x71
+    TEMPLATE_INCOMPLETE = 0xD0
+    TEMPLATE_INCONSISTENT = 0xD1
+    WRAPPED_KEY_INVALID = 0x110
+    BUFFER_TOO_SMALL = 0x150
+
+
+class Cka(IntEnum):
+    """The attributes that the emulation looks at."""
+
+    CLASS = 0x000
+    TOKEN = 0x001
+    PRIVATE = 0x002
+    LABEL = 0x003
+    VALUE = 0x011
+    TRUSTED = 0x086
+    CHECK_VALUE = 0x090
+    KEY_TYPE = 0x100
+    SUBJECT = 0x101
+    ID = 0x102
+    SENSITIVE = 0x103
+    ENCRYPT = 0x104
+    DECRYPT = 0x105
+    WRAP = 0x106
+    UNWRAP = 0x107
+    SIGN = 0x108
+    SIGN_RECOVER = 0x109
+    VERIFY = 0x10A
+    VERIFY_RECOVER = 0x10B
+    DERIVE = 0x10C
+    MODULUS = 0x120
+    MODULUS_BITS = 0x121
+    PUBLIC_EXPONENT = 0x122
+    VALUE_LEN = 0x161
+    EXTRACTABLE = 0x162
+    LOCAL = 0x163
+    NEVER_EXTRACTABLE = 0x164
+    ALWAYS_SENSITIVE = 0x165
+    KEY_GEN_MECHANISM = 0x166
+    MODIFIABLE = 0x170
+    COPYABLE = 0x171
+    DESTROYABLE = 0x172
+    EC_PARAMS = 0x180
+    EC_POINT = 0x181
+    ALWAYS_AUTHENTICATE = 0x202
+    WRAP_WITH_TRUSTED = 0x210
+    ALLOWED_MECHANISMS = 0x40000600
+
+
+class Failed(Exception):
+    """Ends a call with a return value."""
+
+    def __init__(self, value: int) -> None:
+        super().__init__(f"return value {value:#x}")
+        self.value = value
+
+
+class Mechanism(NamedTuple):
+    """CK_MECHANISM."""
+
+    number: int
+    parameter: bytes = b""
+
+    @classmethod
+    def at(cls, address: int) -> Mechanism:
+        """The mechanism that a caller passed."""
+        number, parameter, length = words(address, 3)
+        return cls(number, data_at(parameter, length))
+
+    def fields(self, count: int) -> list[int]:
+        """The members of a parameter that is a structure of `count` numbers and pointers."""
+        if len(self.parameter) != count * ctypes.sizeof(WORD):
+            raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+        return list((WORD * count).from_buffer_copy(self.parameter))
+
+
+def words(address: int, count: int = 1) -> ctypes.Array[ctypes.c_ulong]:
+    """The caller's numbers at an address, to read or change."""
+    return (WORD * count).from_address(address)
+
+
+def data_at(address: int, length: int) -> bytes:
+    """The caller's bytes at an address."""
+    return ctypes.string_at(address, length) if address else b""
+
+
+def template_at(address: int, count: int) -> dict[int, bytes]:
+    """The template that a caller passed."""
+    fields = words(address, 3 * count)
+    return {fields[at]: data_at(fields[at + 1], fields[at + 2]) for at in range(0, 3 * count, 3)}
+
+
+def packed(*values: int) -> bytes:
+    """Numbers as CK_ULONG."""
+    return bytes((WORD * len(values))(*values))
+
+
+def number_of(value: bytes | None) -> int | None:
+    """A CK_ULONG attribute, if it is there."""
+    return int.from_bytes(value, sys.byteorder) if value else None
+
+
+def deliver(data: bytes, address: int, length: int) -> None:
+    """Write a result to the caller's buffer; without a buffer, only its length."""
+    room, words(length)[0] = words(length)[0], len(data)
+    if address and room < len(data):
+        raise Failed(Ckr.BUFFER_TOO_SMALL)
+    if address:
+        ctypes.memmove(address, data, len(data))
+
+
+class SoftHsm:
+    """The functions of a loaded SoftHSM, as they were before any was replaced."""
+
+    def __init__(self, table: Any) -> None:  # noqa: ANN401 - a pointer of ctypes
+        self._table = table
+        self._addresses = {name: table[place] for name, place in _PLACES.items()}
+        self._untyped = {name: ctypes.CFUNCTYPE(WORD)(address) for name, address in self._addresses.items()}
+        self._replacements: list[object] = []
+
+    def typed(self, name: str, arity: int) -> Callable[..., int]:
+        """A function whose arguments are all numbers."""
+        return ctypes.CFUNCTYPE(WORD, *[WORD] * arity)(self._addresses[name])
+
+    def replace(self, name: str, arity: int, function: Callable[..., int]) -> None:
+        """Put a function into the list that every caller in this process reads."""
+        replacement = ctypes.CFUNCTYPE(WORD, *[WORD] * arity)(function)
+        self._replacements.append(replacement)
+        self._table[_PLACES[name]] = ctypes.cast(replacement, ctypes.c_void_p)
+
+    def call(self, name: str, *arguments: object) -> None:
+        """Call a function; a template stands for its address and its length. Raises Failed."""
+        given: list[object] = []
+        for each in arguments:
+            if isinstance(each, dict):
+                # When it unwraps or derives a key, SoftHSM refuses every attribute after CKA_MODIFIABLE=false.
+                items = sorted(each.items(), key=lambda item: item[0] == Cka.MODIFIABLE)
+                given += [_structures(items), WORD(len(items))]
+            elif isinstance(each, Mechanism):
+                given.append(_structures([each]))
+            else:
+                given.append(WORD(each) if isinstance(each, int) else each)
+        if value := self._untyped[name](*given):
+            raise Failed(value)
+
+    def output(self, name: str, *arguments: object) -> bytes:
+        """Call a function whose last arguments are a buffer and its length."""
+        buffer, length = ctypes.create_string_buffer(4 * _ROOM), WORD(4 * _ROOM)
+        self.call(name, *arguments, buffer, ctypes.byref(length))
+        return ctypes.string_at(buffer, length.value)
+
+    def read(self, session: int, handle: int, attribute: int) -> bytes | None:
+        """An attribute; None if the object or the attribute does not exist."""
+        buffer = ctypes.create_string_buffer(_ROOM)
+        field = (WORD * 3)(attribute, ctypes.addressof(buffer), _ROOM)
+        failed = self._untyped["C_GetAttributeValue"](WORD(session), WORD(handle), field, WORD(1))
+        return None if failed else ctypes.string_at(buffer, field[2])
+
+    def find(self, session: int, template: Template) -> list[int]:
+        """The handles of all objects with these attributes."""
+        page, count = (WORD * 1000)(), WORD(1)
+        handles: list[int] = []
+        self.call("C_FindObjectsInit", session, dict(template))
+        try:
+            while count.value:
+                self.call("C_FindObjects", session, page, len(page), ctypes.byref(count))
+                handles += page[: count.value]
+        finally:
+            self.call("C_FindObjectsFinal", session)
+        return handles
+
+    @contextmanager
+    def temporary(self, name: str, session: int, *arguments: object) -> Iterator[int]:
+        """The object that a function creates, until the context ends."""
+        made = WORD()
+        self.call(name, session, *arguments, ctypes.byref(made))
+        try:
+            yield made.value
+        finally:
+            self.call("C_DestroyObject", session, made.value)
+
+
+class _Structure(ctypes.Structure):
+    """CK_ATTRIBUTE or CK_MECHANISM."""
+
+    _fields_ = (("number", WORD), ("value", ctypes.c_char_p), ("length", WORD))
+
+
+def _structures(items: list[Any]) -> object:
+    return (_Structure * len(items))(*((number, value or None, len(value)) for number, value in items))

@@ -1,0 +1,266 @@
+"""The mechanisms of CloudHSM's PKCS#11 library (SDK 5.18, hsm2m.medium), and those that SoftHSM lacks, computed here.
+
+SoftHSM has OAEP only with SHA-1, wraps with neither AES-GCM nor RSA-AES, and fills a wrapped key with zeros. For those,
+it hands the key over under a known session key. `cryptography` is imported on first use.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from hsmctl.lab.hsm.library_calls import NO, YES, Cka, Ckr, Failed, Mechanism, SoftHsm, data_at, number_of, packed
+from hsmctl.lab.hsm.library_templates import AES, SECRET, Form
+from hsmctl.token.rules.mechanism import Mechanism as Padding
+from hsmctl.token.rules.rsa_padding import oaep_message
+
+_VENDOR = 0x80000000
+RSA_PKCS, RSA_X_509, OAEP, RSA_AES, ECDSA_SHA1, ECDH = 0x1, 0x3, 0x9, 0x1054, 0x1042, 0x1050
+RSA_PAIR, EC_PAIR, EDWARDS_PAIR, DES3_KEY, GENERIC_KEY, AES_KEY = 0x0, 0x1040, 0x1055, 0x131, 0x350, 0x1080
+_ECB, GCM, _KW, _KWP, _EDDSA = 0x1081, 0x1087, 0x2109, 0x210A, 0x1057
+_OWN_GCM, _NO_PAD, _PKCS5_PAD, _ZERO_PAD = _VENDOR | GCM, _VENDOR | _KW, _VENDOR | _KWP, _VENDOR | 0x216F
+_CRYPTS, _DIGESTS, _SIGNS, _MAKES, _PAIRS, _WRAPS, _DERIVES = 0x300, 0x400, 0x2800, 0x8000, 0x10000, 0x60000, 0x80000
+"""CKF_*."""
+_GCM_IV_BYTES = 12
+_HASHES = {0x220: ("sha1", 1), 0x255: ("sha224", 5), 0x250: ("sha256", 2), 0x260: ("sha384", 3), 0x270: ("sha512", 4)}
+"""Name and CKG_MGF1_* by CKM_SHA*."""
+_PSS = (0xD, 0xE, 0x43, 0x44, 0x45)
+
+
+class Info(NamedTuple):
+    """CK_MECHANISM_INFO."""
+
+    least: int
+    most: int
+    flags: int
+
+
+LISTED: dict[int, Info] = {
+    RSA_PAIR: Info(2048, 4096, _PAIRS),
+    RSA_PKCS: Info(2048, 4096, _CRYPTS | _SIGNS | _WRAPS),
+    OAEP: Info(2048, 4096, _CRYPTS | _WRAPS),
+    RSA_AES: Info(2048, 4096, _WRAPS),
+    **dict.fromkeys((RSA_X_509, 0x6, 0x40, 0x41, 0x42, *_PSS), Info(2048, 4096, _SIGNS)),
+    EC_PAIR: Info(224, 521, _PAIRS),
+    ECDH: Info(224, 521, _DERIVES),
+    **dict.fromkeys((0x1041, ECDSA_SHA1, 0x1044, 0x1045, 0x1046), Info(224, 521, _SIGNS)),
+    _VENDOR | _EDDSA: Info(256, 256, _SIGNS),
+    AES_KEY: Info(16, 32, _MAKES),
+    **dict.fromkeys((_ECB, 0x1082, 0x1085, 0x1086), Info(16, 32, _CRYPTS)),
+    **dict.fromkeys((GCM, _OWN_GCM), Info(16, 32, _CRYPTS | _WRAPS)),
+    **dict.fromkeys((_KW, _KWP, _NO_PAD, _PKCS5_PAD, _ZERO_PAD), Info(16, 32, _WRAPS)),
+    0x108A: Info(16, 32, _SIGNS),
+    _VENDOR | 0x1: Info(16, 32, _DERIVES),
+    DES3_KEY: Info(24, 24, _MAKES),
+    0x132: Info(24, 24, _CRYPTS),
+    GENERIC_KEY: Info(1, 800, _MAKES),
+    **dict.fromkeys((0x220, 0x250, 0x260, 0x270), Info(0, 0, _DIGESTS)),
+    **dict.fromkeys((0x221, 0x256, 0x251, 0x261, 0x271), Info(1, 800, _SIGNS)),
+    _VENDOR | 0x1C: Info(1312, 2592, _PAIRS),
+    **dict.fromkeys((_VENDOR | 0x1D, _VENDOR | 0x1E), Info(1312, 2592, _SIGNS)),
+}
+"""By number. The library lists the standard key wraps and refuses them. Not emulated, and so refused by SoftHSM:
+ML-DSA, the KDF of SP 800-108, ECDSA that hashes, key wrap with PKCS#5 padding, and CloudHSM's own GCM for data."""
+LONGEST_INPUT = {
+    **dict.fromkeys((0x1082, 0x1085), 16_272),
+    **dict.fromkeys((GCM, 0x261, 0x271), 16_224),
+    **dict.fromkeys((0x221, 0x251), 16_288),
+    0x256: 16_256,
+    _VENDOR | _EDDSA: 16_000,
+}
+"""Most bytes in one operation: CBC, GCM, HMAC and EdDSA."""
+
+
+def for_softhsm(mechanism: Mechanism, *, signs: bool) -> Mechanism:
+    """SoftHSM's mechanism for a signature or for encryption; raises Failed if CloudHSM has none."""
+    if not LISTED.get(mechanism.number, Info(0, 0, 0)).flags & (_SIGNS if signs else _CRYPTS):
+        raise Failed(Ckr.MECHANISM_INVALID)
+    if mechanism.number in _PSS:
+        _hash_name(*mechanism.fields(3)[:2])
+    if mechanism.number == OAEP:
+        return Mechanism(RSA_X_509)
+    return Mechanism(_EDDSA) if mechanism.number == _VENDOR | _EDDSA else mechanism
+
+
+def generate_iv(mechanism: Mechanism) -> None:
+    """Write a new IV into the parameter of AES-GCM, where the caller must have put 12 zeros."""
+    address, length, *_ = mechanism.fields(6)
+    if data_at(address, length) != bytes(_GCM_IV_BYTES):
+        raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+    ctypes.memmove(address, secrets.token_bytes(length), length)
+
+
+def oaep_hash(mechanism: Mechanism) -> str:
+    """The hash of OAEP; raises Failed for another hash in the mask, or a label."""
+    digest, mask, _, _, label_length = mechanism.fields(5)
+    if label_length:
+        raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+    return _hash_name(digest, mask)
+
+
+def _hash_name(digest: int, mask: int) -> str:
+    name, same = _HASHES.get(digest, ("", None))
+    if mask != same:
+        raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+    return name
+
+
+def oaep_decoded(block: bytes, hash_name: str) -> bytes:
+    """The message in a decrypted block; raises Failed if its padding is invalid."""
+    message = oaep_message(block, Padding(name="RSA_PKCS_OAEP", hash=hash_name))
+    if message is None:
+        raise Failed(Ckr.ENCRYPTED_DATA_INVALID)
+    return message
+
+
+class KeyWraps:
+    """Wraps and unwraps keys in one session. All methods raise Failed."""
+
+    def __init__(self, softhsm: SoftHsm, session: int) -> None:
+        self._softhsm = softhsm
+        self._session = session
+
+    def wrap(self, mechanism: Mechanism, by: int, key: int) -> bytes:
+        """The wrapped key."""
+        from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
+
+        number = mechanism.number
+        self._check_use(by, Cka.WRAP)
+        # Only SoftHSM can wrap with a trusted key.
+        if number == _NO_PAD or (number == _ZERO_PAD and self._read(key, Cka.WRAP_WITH_TRUSTED) == YES):
+            return self._softhsm.output("C_WrapKey", self._session, Mechanism(_NATIVE[number]), by, key)
+        if number == OAEP:
+            return self.oaep_encrypted(by, oaep_hash(mechanism), self._value(key))
+        if number == RSA_AES:
+            between, hash_name = secrets.token_bytes(mechanism.fields(2)[0] // 8), _inner_hash(mechanism)
+            return self.oaep_encrypted(by, hash_name, between) + aes_key_wrap_with_padding(between, self._value(key))
+        if number not in (_ZERO_PAD, GCM, _OWN_GCM):
+            raise Failed(Ckr.MECHANISM_INVALID)
+        value = self._value(key)
+        with self._cipher(by, "Encrypt") as encrypt:
+            if number == _ZERO_PAD:
+                return _padded_key_wrap(lambda block: encrypt(Mechanism(_ECB), block), value)
+            if number == GCM:
+                generate_iv(mechanism)
+                return encrypt(mechanism, value)
+            iv = ctypes.create_string_buffer(secrets.token_bytes(_GCM_IV_BYTES), _GCM_IV_BYTES)
+            return iv.raw + encrypt(_with_iv(mechanism, iv), value)
+
+    def unwrap(self, mechanism: Mechanism, by: int, data: bytes, template: dict[int, bytes], made: int) -> None:
+        """Create the key, and write its handle to `made`."""
+        from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
+
+        self._check_use(by, Cka.UNWRAP)
+        if mechanism.number in _NATIVE:
+            how = Mechanism(_NATIVE[mechanism.number])
+            self._softhsm.call("C_UnwrapKey", self._session, how, by, data, len(data), template, made)
+            return
+        value = self._unwrapped(mechanism, by, data)
+        if Form.of(template).object_class == SECRET:
+            self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, made)
+            return
+        with self._known_key() as (known, handle):
+            again = aes_key_wrap_with_padding(known, value)
+            self._softhsm.call("C_UnwrapKey", self._session, Mechanism(_KWP), handle, again, len(again), template, made)
+
+    def oaep_encrypted(self, key: int, hash_name: str, data: bytes) -> bytes:
+        """Encrypt with a public key."""
+        from cryptography.hazmat.primitives import hashes
+        from cryptography.hazmat.primitives.asymmetric import padding, rsa
+
+        numbers = (int.from_bytes(self._read(key, each)) for each in (Cka.PUBLIC_EXPONENT, Cka.MODULUS))
+        digest = getattr(hashes, hash_name.upper())()
+        try:
+            public = rsa.RSAPublicNumbers(*numbers).public_key()
+            return public.encrypt(data, padding.OAEP(padding.MGF1(digest), digest, None))
+        except ValueError:
+            raise Failed(Ckr.DATA_LEN_RANGE) from None
+
+    def _unwrapped(self, mechanism: Mechanism, by: int, data: bytes) -> bytes:
+        from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
+
+        if mechanism.number not in (GCM, _OWN_GCM, OAEP, RSA_AES):
+            raise Failed(Ckr.MECHANISM_INVALID)
+        with self._cipher(by, "Decrypt") as decrypt:
+            if mechanism.number == GCM:
+                return decrypt(mechanism, data)
+            if mechanism.number == _OWN_GCM:
+                iv = ctypes.create_string_buffer(data[:_GCM_IV_BYTES], _GCM_IV_BYTES)
+                return decrypt(_with_iv(mechanism, iv), data[_GCM_IV_BYTES:])
+            if mechanism.number == OAEP:
+                return oaep_decoded(decrypt(Mechanism(RSA_X_509), data), oaep_hash(mechanism))
+            size = len(self._read(by, Cka.MODULUS))
+            between = oaep_decoded(decrypt(Mechanism(RSA_X_509), data[:size]), _inner_hash(mechanism))
+        try:
+            return aes_key_unwrap_with_padding(between, data[size:])
+        except (InvalidUnwrap, ValueError):
+            raise Failed(Ckr.WRAPPED_KEY_INVALID) from None
+
+    def _value(self, key: int) -> bytes:
+        """The value of an extractable key, without SoftHSM's zeros: a secret, or a private key as PKCS#8."""
+        from cryptography.hazmat.primitives.keywrap import aes_key_unwrap_with_padding
+
+        with self._known_key() as (known, handle):
+            wrapped = self._softhsm.output("C_WrapKey", self._session, Mechanism(_KWP), handle, key)
+        value = aes_key_unwrap_with_padding(known, wrapped)
+        if number_of(self._read(key, Cka.CLASS)) == SECRET:
+            return value[: number_of(self._read(key, Cka.VALUE_LEN)) or None]
+        digits = value[1] & 0x7F if value[1] & 0x80 else 0
+        return value[: 2 + digits + (int.from_bytes(value[2 : 2 + digits]) or value[1])]
+
+    @contextmanager
+    def _known_key(self) -> Iterator[tuple[bytes, int]]:
+        """Value and handle of a session key that wraps and unwraps."""
+        value = secrets.token_bytes(32)
+        template = {Cka.CLASS: packed(SECRET), Cka.KEY_TYPE: packed(AES), Cka.VALUE: value}
+        with self._softhsm.temporary("C_CreateObject", self._session, template) as handle:
+            yield value, handle
+
+    @contextmanager
+    def _cipher(self, key: int, use: str) -> Iterator[Callable[[Mechanism, bytes], bytes]]:
+        """Encrypt or decrypt with a wrapping key, through a copy in this session that may."""
+
+        def run(mechanism: Mechanism, data: bytes) -> bytes:
+            self._softhsm.call(f"C_{use}Init", self._session, mechanism, copy)
+            return self._softhsm.output(f"C_{use}", self._session, data, len(data))
+
+        with self._softhsm.temporary(
+            "C_CopyObject", self._session, key, {Cka.TOKEN: NO, Cka[use.upper()]: YES}
+        ) as copy:
+            yield run
+
+    def _check_use(self, key: int, use: Cka) -> None:
+        if self._read(key, use) == NO:
+            raise Failed(Ckr.KEY_FUNCTION_NOT_PERMITTED)
+
+    def _read(self, key: int, attribute: Cka) -> bytes:
+        return self._softhsm.read(self._session, key, attribute) or b""
+
+
+_NATIVE = {_NO_PAD: _KW, _ZERO_PAD: _KWP}
+"""SoftHSM's numbers for CloudHSM's key wraps."""
+
+
+def _inner_hash(mechanism: Mechanism) -> str:
+    """The hash of OAEP in CK_RSA_AES_KEY_WRAP_PARAMS."""
+    return oaep_hash(Mechanism(OAEP, data_at(mechanism.fields(2)[1], len(packed(0)) * 5)))
+
+
+def _with_iv(mechanism: Mechanism, iv: ctypes.Array[ctypes.c_char]) -> Mechanism:
+    """Standard AES-GCM for CloudHSM's own, whose IV is in front of the data."""
+    return Mechanism(GCM, packed(ctypes.addressof(iv), len(iv), 8 * len(iv), *mechanism.fields(6)[3:]))
+
+
+def _padded_key_wrap(encrypt: Callable[[bytes], bytes], value: bytes) -> bytes:
+    """RFC 5649, with a function that encrypts one block."""
+    head, padded = bytes.fromhex("a65959a6") + len(value).to_bytes(4), value + bytes(-len(value) % 8)
+    if len(padded) == 8:
+        return encrypt(head + padded)
+    parts = [padded[start : start + 8] for start in range(0, len(padded), 8)]
+    for step in range(6 * len(parts)):
+        block = encrypt(head + parts[step % len(parts)])
+        head, parts[step % len(parts)] = (int.from_bytes(block[:8]) ^ step + 1).to_bytes(8), block[8:]
+    return head + b"".join(parts)

@@ -1,0 +1,126 @@
+"""The templates that CloudHSM's PKCS#11 library takes, and its defaults (user guide, PKCS#11 attributes and key types).
+
+Return values that the guide does not give are those that users measured on hsm2m.medium.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from hsmctl.lab.hsm.library_calls import NO, YES, Cka, Ckr, Failed, Template, number_of
+from hsmctl.token.rules.key import CURVES
+
+CERTIFICATE, PUBLIC, PRIVATE, SECRET = 1, 2, 3, 4
+RSA, EC, GENERIC, DES3, AES, EDWARDS = 0x00, 0x03, 0x10, 0x15, 0x1F, 0x40
+ED25519 = bytes.fromhex("06032b6570")
+_CURVES = {bytes.fromhex(der) for der, name in CURVES.items() if not name.endswith("25519")}
+_RSA_BITS = range(2048, 4097, 256)
+_GENERIC_BYTES, _FIPS_GENERIC_BYTES = range(1, 801), 14
+"""UNCONFIRMED: 1 byte is known to fail in FIPS mode and 16 to work; 112 bits is NIST's minimum."""
+_USES = (Cka.ENCRYPT, Cka.DECRYPT, Cka.WRAP, Cka.UNWRAP, Cka.SIGN, Cka.VERIFY, Cka.DERIVE)
+_SET_BY_THE_HSM = {Cka.LOCAL, Cka.NEVER_EXTRACTABLE, Cka.ALWAYS_SENSITIVE, Cka.CHECK_VALUE}
+_UNKNOWN = {Cka.COPYABLE, Cka.ALWAYS_AUTHENTICATE, Cka.ALLOWED_MECHANISMS, Cka.KEY_GEN_MECHANISM}
+_NOT_IN_CLASS = {
+    PUBLIC: {Cka.DECRYPT, Cka.UNWRAP, Cka.SIGN, Cka.SENSITIVE, Cka.EXTRACTABLE, Cka.WRAP_WITH_TRUSTED, Cka.VALUE_LEN},
+    PRIVATE: {Cka.ENCRYPT, Cka.WRAP, Cka.VERIFY, Cka.TRUSTED, Cka.VALUE_LEN},
+    SECRET: set(),
+}
+_LONGEST: dict[int, int] = {Cka.LABEL: 127, Cka.ID: 128, Cka.VALUE: 32 * 1024}
+
+
+class Call(Enum):
+    """The columns of the guide's attribute tables."""
+
+    GENERATE = auto()
+    CREATE = auto()
+    UNWRAP = auto()
+    DERIVE = auto()
+    READ = auto()
+
+
+class Form(NamedTuple):
+    """CKA_CLASS and CKA_KEY_TYPE of an object."""
+
+    object_class: int | None
+    key_type: int | None
+
+    @classmethod
+    def of(cls, template: Template) -> Form:
+        """The form that a template names."""
+        return cls(number_of(template.get(Cka.CLASS)), number_of(template.get(Cka.KEY_TYPE)))
+
+
+def has_attribute(call: Call, form: Form, attribute: int) -> bool:
+    """Whether a call may name an attribute, with any value."""
+    if form.object_class not in _NOT_IN_CLASS:
+        return True
+    if attribute in _NOT_IN_CLASS[form.object_class] or attribute in _UNKNOWN:
+        return False
+    match attribute:
+        case Cka.ENCRYPT | Cka.DECRYPT | Cka.WRAP | Cka.UNWRAP:
+            return form.key_type in (RSA, AES, DES3) or (form.key_type == EC and call is Call.GENERATE)
+        case Cka.VALUE_LEN:
+            return call not in (Call.CREATE, Call.UNWRAP)
+        case Cka.CHECK_VALUE:
+            return form.key_type != GENERIC
+        case _:
+            return attribute not in (Cka.SIGN_RECOVER, Cka.VERIFY_RECOVER)
+
+
+def key_template(call: Call, form: Form, template: Template, *, fips: bool) -> dict[int, bytes]:
+    """The template for SoftHSM, with CloudHSM's defaults; raises Failed if CloudHSM refuses it."""
+    if form.object_class not in _NOT_IN_CLASS:
+        raise Failed(Ckr.TEMPLATE_INCOMPLETE)
+    for attribute, value in template.items():
+        _check_attribute(call, form, attribute, value)
+    _check_type(call, form, template, fips=fips)
+    signs = call is Call.GENERATE and form.object_class == SECRET
+    defaults: dict[int, bytes] = {
+        **dict.fromkeys(_USES, NO),
+        **dict.fromkeys((Cka.SIGN, Cka.VERIFY), YES if signs else NO),
+        **dict.fromkeys((Cka.PRIVATE, Cka.SENSITIVE, Cka.EXTRACTABLE), YES),
+    }
+    absent = _NOT_IN_CLASS[form.object_class]
+    return {**{name: value for name, value in defaults.items() if name not in absent}, **template}
+
+
+def check_certificate(template: Template) -> None:
+    """Raise Failed if certificate storage refuses this template."""
+    if not template.get(Cka.SUBJECT):
+        raise Failed(Ckr.TEMPLATE_INCOMPLETE)
+    too_long = any(len(template.get(attribute, b"")) > most for attribute, most in _LONGEST.items())
+    if too_long or any(template.get(flag, NO) != NO for flag in (Cka.PRIVATE, Cka.TRUSTED, Cka.COPYABLE)):
+        raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+
+
+def _check_attribute(call: Call, form: Form, attribute: int, value: bytes) -> None:
+    if attribute in _SET_BY_THE_HSM or (attribute, call) == (Cka.SENSITIVE, Call.DERIVE):
+        raise Failed(Ckr.ATTRIBUTE_READ_ONLY)
+    if attribute in _UNKNOWN:
+        raise Failed(Ckr.ATTRIBUTE_TYPE_INVALID)
+    if not has_attribute(call, form, attribute):
+        raise Failed(Ckr.TEMPLATE_INCONSISTENT)
+    must_be_true = attribute in (Cka.PRIVATE, Cka.SENSITIVE) or (attribute, call) == (Cka.EXTRACTABLE, Call.DERIVE)
+    if (must_be_true and value == NO) or (attribute == Cka.LABEL and len(value) > _LONGEST[Cka.LABEL]):
+        raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+
+
+def _check_type(call: Call, form: Form, template: Template, *, fips: bool) -> None:
+    """Check type, size and curve, as far as the template shows them."""
+    length = len(template[Cka.VALUE]) if Cka.VALUE in template else number_of(template.get(Cka.VALUE_LEN))
+    if form.key_type == RSA:
+        bits = int.from_bytes(template.get(Cka.MODULUS, b"")).bit_length() or number_of(template.get(Cka.MODULUS_BITS))
+        valid = bits is None or bits in _RSA_BITS
+        fails = not valid and (call, form.object_class) == (Call.CREATE, PRIVATE)
+    elif form.key_type == EC:
+        curve = template.get(Cka.EC_PARAMS)
+        valid, fails = curve in (None, *_CURVES) or (curve == ED25519 and call is Call.GENERATE and not fips), False
+    elif form.key_type == GENERIC:
+        valid = length is None or length in _GENERIC_BYTES
+        fails = fips and length is not None and length < _FIPS_GENERIC_BYTES
+    else:
+        valid = form.key_type == DES3 or (form.key_type == AES and length in (None, 16, 24, 32))
+        fails = fips and (call, form.key_type) == (Call.GENERATE, DES3)
+    if fails or not valid:
+        raise Failed(Ckr.FUNCTION_FAILED if fails else Ckr.ATTRIBUTE_VALUE_INVALID)
