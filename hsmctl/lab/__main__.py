@@ -75,6 +75,7 @@ def _parser() -> argparse.ArgumentParser:
             each.add_argument("--delay", type=float, required=True)
             each.add_argument("--seed-keys", type=int, required=True)
             each.add_argument("--network", required=True)
+            each.add_argument("--mode", choices=("FIPS", "NON_FIPS"), default="FIPS")
         if name in ("activate", "equip"):
             each.add_argument("cluster_id")
         if name == "seed":
@@ -121,6 +122,7 @@ def _options(arguments: argparse.Namespace) -> Options:
         delay=arguments.delay,
         seed_keys=arguments.seed_keys,
         network=arguments.network,
+        mode=arguments.mode,
     )
 
 

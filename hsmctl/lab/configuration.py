@@ -41,6 +41,7 @@ class Options:
     seed_keys: int
     network: str = Topology.SAME_VPC
     """Connection between the client host and the HSMs."""
+    mode: str = "FIPS"
 
     def check(self) -> None:
         """Check the options."""

@@ -21,6 +21,8 @@ class LabOptions:
     seed_keys: int = 200
     network: str = LAB_NETWORKS[0]
     """Connection between the client host and the HSMs, one of LAB_NETWORKS."""
+    mode: str = "FIPS"
+    """The mode of the lab's cluster: FIPS or NON_FIPS."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -41,9 +41,10 @@ class Info(NamedTuple):
 LISTED: dict[int, Info] = {
     RSA_PAIR: Info(2048, 4096, _PAIRS),
     RSA_PKCS: Info(2048, 4096, _CRYPTS | _SIGNS | _WRAPS),
+    RSA_X_509: Info(2048, 4096, _CRYPTS | _SIGNS),
     OAEP: Info(2048, 4096, _CRYPTS | _WRAPS),
     RSA_AES: Info(2048, 4096, _WRAPS),
-    **dict.fromkeys((RSA_X_509, 0x6, 0x40, 0x41, 0x42, *_PSS), Info(2048, 4096, _SIGNS)),
+    **dict.fromkeys((0x6, 0x40, 0x41, 0x42, *_PSS), Info(2048, 4096, _SIGNS)),
     EC_PAIR: Info(224, 521, _PAIRS),
     ECDH: Info(224, 521, _DERIVES),
     **dict.fromkeys((0x1041, ECDSA_SHA1, 0x1044, 0x1045, 0x1046), Info(224, 521, _SIGNS)),

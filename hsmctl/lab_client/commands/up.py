@@ -43,6 +43,7 @@ class LabUp:
     "hsmctl lab up",
     "hsmctl lab up --hsms 32 --azs 4 --seed-keys 200",
     "hsmctl lab up --network tgw",
+    "hsmctl lab up --mode NON_FIPS",
     limit=LONG,
     repeats=True,
 )
@@ -58,6 +59,13 @@ class LabUp:
 )
 @click.option("--type", "hsm_type", default="hsm2m.medium", show_default=True, help="HSM type.")
 @click.option(
+    "--mode",
+    type=click.Choice(["FIPS", "NON_FIPS"], case_sensitive=False),
+    default="FIPS",
+    show_default=True,
+    help="Mode of the cluster.",
+)
+@click.option(
     "--delay", type=Seconds(), default="0", show_default=True, help="Time each cluster or HSM state change takes."
 )
 @click.option("--seed-keys", type=click.IntRange(0), default=200, show_default=True, help="Number of keys to create.")
@@ -70,14 +78,25 @@ class LabUp:
 )
 @click.option("--empty", is_flag=True, help="Create subnets and a client host, but no cluster.")
 def up(
-    session: Session, hsms: int, azs: int, hsm_type: str, delay: float, seed_keys: int, network: str, *, empty: bool
+    session: Session,
+    hsms: int,
+    azs: int,
+    hsm_type: str,
+    mode: str,
+    delay: float,
+    seed_keys: int,
+    network: str,
+    *,
+    empty: bool,
 ) -> int:
     """Start the lab, or repair it, and create an ACTIVE cluster unless --empty is given.
 
-    An existing lab keeps the options it was created with.
+    An existing lab keeps the options it was created with. With --hsms 1 the key availability check is off.
     """
     connection = session.without_context
-    options = LabOptions(hsms=hsms, zones=azs, hsm_type=hsm_type, delay=delay, seed_keys=seed_keys, network=network)
+    options = LabOptions(
+        hsms=hsms, zones=azs, hsm_type=hsm_type, delay=delay, seed_keys=seed_keys, network=network, mode=mode
+    )
     options = _as_made(options, connection.use(LabRunner).status().options)
     began = connection.clock.monotonic()
     for line in connection.use(LabRunner).up(options, empty=empty):
