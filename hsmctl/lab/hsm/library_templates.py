@@ -81,6 +81,8 @@ def key_template(call: Call, form: Form, template: Template, *, fips: bool) -> d
         **dict.fromkeys((Cka.SIGN, Cka.VERIFY), YES if signs else NO),
         **dict.fromkeys((Cka.PRIVATE, Cka.SENSITIVE, Cka.EXTRACTABLE), YES),
     }
+    if form.object_class != SECRET:
+        defaults[Cka.VERIFY_RECOVER if form.object_class == PUBLIC else Cka.SIGN_RECOVER] = NO
     absent = _NOT_IN_CLASS[form.object_class]
     return {**{name: value for name, value in defaults.items() if name not in absent}, **template}
 

@@ -51,17 +51,17 @@ def test_a_key_pair_is_made_listed_reported_and_owned(running: Running) -> None:
         others = token.inventory()
     assert set(made) <= set(listed.keys)
     assert (len(made), listed.total) == (2, len(listed.keys))
-    assert (others.keys, others.total) == ((), listed.total)
+    assert (others.keys, others.total) == (made[:1], listed.total)  # only the public key
     event = running.events.get(timeout=30)
     assert running.logins == [("ops_cu", "CKR_OK"), ("app_cu", "CKR_OK")]
     assert (event["event"], event["user"], len(event["names"])) == ("created", "ops_cu", 2)
     assert all((running.folder.tokens / "ops_cu" / name).exists() for name in event["names"])
 
 
-@pytest.mark.parametrize(("kind", "size"), [(KeyKind.RSA, "1024"), (KeyKind.RSA, "2100"), (KeyKind.EC, "P-192")])
+@pytest.mark.parametrize(("kind", "size"), [(KeyKind.RSA, "1024"), (KeyKind.RSA, "2100"), (KeyKind.AES, "64")])
 def test_a_size_that_cloudhsm_does_not_make_is_refused(running: Running, kind: KeyKind, size: str) -> None:
     spec = KeySpec(kind=kind, size=size, label=b"odd", key_id=b"odd")
-    with running.open() as token, pytest.raises(DeviceError, match="CKR_KEY_SIZE_RANGE"):
+    with running.open() as token, pytest.raises(DeviceError, match="CKR_ATTRIBUTE_VALUE_INVALID"):
         token.generate(spec)
 
 

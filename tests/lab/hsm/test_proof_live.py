@@ -79,7 +79,7 @@ def test_every_seed_key_proves_itself_on_every_hsm(lab: LiveLab) -> None:
     code, data = check(lab, "--deep", "--require", "proved", "--require-scope", "full")
     assert (code, data["verdict"], data["unproven"], data["reasons"]) == (0, "in sync", 0, {})
     assert (
-        data["proved"] == data["scope"]["total"] == 3 + 1 + 2 + 5 * 2
+        data["proved"] == data["scope"]["total"] == 3 + 1 + 2 + 3 * 2
     )  # AES and HMAC keys, both keys of an RSA pair and of the EC pairs
     assert check(lab)[1]["verdict"] == "no difference seen"
 

@@ -58,9 +58,9 @@ class Running:
             process.tell("replicated", number=event["number"], settled=True)
 
     def open(
-        self, user: str = "ops_cu", password: str = PASSWORD, name: str = "hsm-lonely"
+        self, user: str = "ops_cu", password: str = PASSWORD, name: str = "hsm-lonely", seconds: float = 20
     ) -> AbstractContextManager[Token]:
         # The cluster is not initialized, so the inner layer has the self-signed outer certificate.
         tokens = Tokens(SystemClock(), self.folder.path / "locks", self.folder.outer_certificate)
         login = Login(user=user, password=Secret(password))
-        return tokens.open(Replica(name=name, address=f"tls:{ADDRESS}:2223"), login, time.monotonic() + 20)
+        return tokens.open(Replica(name=name, address=f"tls:{ADDRESS}:2223"), login, time.monotonic() + seconds)
