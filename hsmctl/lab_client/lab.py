@@ -137,7 +137,7 @@ class LabRunner(Service):
 
     def _plan_create(self, connection: Connection, status: LabStatus, options: LabOptions) -> Plan:
         subnets = tuple(subnet for _, subnet in sorted((status.subnets or {}).items())[: options.zones])
-        wanted = NewCluster(subnets=subnets, hsm_type=options.hsm_type, mode="FIPS", tags={"Name": "lab"})
+        wanted = NewCluster(subnets=subnets, hsm_type=options.hsm_type, mode=options.mode, tags={"Name": "lab"})
         return connection.use(Clusters).plan_create_unchecked(wanted)
 
     def _grow(self, connection: Connection, cluster: Cluster, options: LabOptions) -> Iterator[str]:
