@@ -36,6 +36,7 @@ LONGEST = (
 def pytest_addoption(parser):
     parser.addoption("--scale", type=float, default=1.0, help="Multiply the repetitions of slow tests. Default: 1.")
     parser.addoption("--seed", type=int, default=0, help="Set the first random seed of slow tests. Default: 0.")
+    parser.addoption("--token", metavar="FILE", help="Try the token of this file in tests/slow/test_key_table.py.")
 
 
 def pytest_configure(config):

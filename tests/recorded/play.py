@@ -11,7 +11,8 @@ The record is a text of entries with an empty line between:
     grows data.kinds                              a list to which later versions may add
     {"schema": …}                                 its answer, as far as programs read it
 
-`<varies>` stands for what differed between two recordings. Lines with `#` are comments.
+`<varies>` stands for what differed between two recordings, `[]` in a corrected path for every element of a list.
+Lines with `#` are comments.
 """
 
 import json
@@ -274,7 +275,8 @@ def differences(then: Entry, now: Entry) -> dict[str, str]:
         found[then.ended] = now.ended
     else:
         compare(then.answer, now.answer, "", found, then.grows)
-    return {where: what for where, what in found.items() if not any(where.startswith(each) for each in then.corrected)}
+    corrected = [re.escape(each).replace(r"\[\]", r"\[\d+\]") for each in then.corrected]
+    return {where: what for where, what in found.items() if not any(re.match(each, where) for each in corrected)}
 
 
 def compare(then: object, now: object, where: str, found: dict[str, str], grows: Sequence[str] = ()) -> None:

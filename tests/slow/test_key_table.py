@@ -1,30 +1,21 @@
-"""Every verb and key type in a FIPS and a non-FIPS lab: done and checked with OpenSSL, or refused before the login.
+"""Every verb and key type: done and checked with OpenSSL, or refused. Run with `-s` to see the tables.
 
-Run with `-s` to see the tables.
+`--token FILE` tries another token than SoftHSM. The file has the lines of its entry in a context, without `name` and
+`password`, and the line `pin = "…"`. The token must be empty; the keys stay on it.
 """
 
 from __future__ import annotations
 
-import os
-import sys
-from collections.abc import Callable, Iterator
+import tomllib
 from pathlib import Path
 
 import pytest
-from support.forked_runs import ANY, data, hsmctl, own_lab, require, shell
+from slow.key_table import generates_secret, key, rows, table
+from support.forked_runs import data, hsmctl, own_folder, own_lab, shell
+
+from hsmctl.lab.hsm.softhsm import module_path
 
 pytestmark = pytest.mark.slow
-Row = tuple[str, Callable[[], object]]
-FILES = {
-    "rsa": "RSA -pkeyopt rsa_keygen_bits:2048",
-    "rsa-1024": "RSA -pkeyopt rsa_keygen_bits:1024",
-    **{curve: f"EC -pkeyopt ec_paramgen_curve:{curve}" for curve in ("P-224", "P-256", "P-384", "P-521", "secp256k1")},
-    "ed25519": "ED25519",
-    "x25519": "X25519",
-}
-CURVES = [name for name, how in FILES.items() if how.startswith("EC ")]
-SECRET, KEK = os.urandom(32), os.urandom(32)
-OAEP = "-pkeyopt rsa_padding_mode:oaep -pkeyopt rsa_oaep_md:{0} -pkeyopt rsa_mgf1_md:{1}"
 ALWAYS_REFUSED = {
     *("generate x25519", "import x25519", "import ed25519", "import rsa-1024", "derive hkdf"),
     *("generate, not sensitive", "generate, not private", "generate generic that encrypts"),
@@ -36,236 +27,21 @@ REFUSED = {
 }
 
 
-class RefusedBeforehand(Exception):
-    """A command ended with a usage error, also with a password that cannot be read."""
-
-
-def key(line: str) -> str:
-    """Run `hsmctl key`; the file `out` is removed first."""
-    if "--out out" in line:
-        Path("out").unlink(missing_ok=True)
-    ended = hsmctl(f"key {line}", (0, 2))
-    if ended.code:
-        password = next(path for path in map(Path, ("lab/secrets/ops_cu", "pin")) if path.exists())
-        away = password.rename("away")
-        try:
-            assert hsmctl(f"key {line}", ANY).err == ended.err
-        finally:
-            away.rename(password)
-        raise RefusedBeforehand(ended.err.splitlines()[0].partition(": ")[2].partition(": ")[2])
-    return ended.out
-
-
-def same(one: str | bytes, other: str = "message") -> None:
-    assert (one if isinstance(one, bytes) else Path(one).read_bytes()) == Path(other).read_bytes()
-
-
-def signs(label: str, public: str = "", options: str = "--der", theirs: str = "") -> None:
-    """OpenSSL and the token accept the signature."""
-    if not public:
-        key(f"export {label} --out {(public := f'{label}.exported')}")
-    key(f"sign {label} message {options} --out out")
-    key(f"verify {label} message {options} --signature out")
-    digest = "" if "ed25519" in label else "-digest sha256"
-    shell(f"openssl pkeyutl -verify -pubin -inkey {public} -rawin {digest} {theirs} -in message -sigfile out")
-
-
-def generates(kind: str, size: str = "") -> None:
-    label = f"new-{kind}{size}"
-    key(f"generate {kind} --label {label} {f'--size {size}' * bool(size)}")
-    signs(label, options="--der" * (kind == "ec"))
-
-
-def generates_secret(kind: str, size: int) -> None:
-    """OpenSSL unwraps the key, and computes the same MAC with it."""
-    label = f"new-{kind}{size}"
-    key(f"generate {kind} --size {size} --label {label} --for sign --extractable")
-    key(f"wrap {label} --by kek --out out")
-    value = opened_with_aes("out", KEK)
-    assert 8 * len(value) == size
-    macs(label, value, "CMAC" if kind == "aes" else "HMAC")
-
-
-def imports(name: str) -> None:
-    key(f"import {name}.pem --label {name} --extractable")
-    signs(name, f"{name}.pub", "--der" * (name in CURVES))
-
-
-def macs(label: str, value: bytes, kind: str) -> None:
-    key(f"mac {label} message --out out")
-    how = f"-cipher AES-{8 * len(value)}-CBC" if kind == "CMAC" else "-digest SHA256"
-    shell(f"openssl mac {how} -macopt hexkey:{value.hex()} -binary -in message -out theirs {kind}")
-    same("out", "theirs")
-
-
-def opened_with_aes(file: str, value: bytes, *, padded: bool = True) -> bytes:
-    how = "-id-aes256-wrap-pad -iv A65959A6" if padded else "-id-aes256-wrap -iv A6A6A6A6A6A6A6A6"
-    shell(f"openssl enc -d {how} -K {value.hex()} -in {file} -out theirs")
-    return Path("theirs").read_bytes()
-
-
-def opened_with_rsa(sealed: bytes, options: str) -> bytes:
-    Path("sealed").write_bytes(sealed)
-    shell(f"openssl pkeyutl -decrypt -inkey rsa.pem {options} -in sealed -out theirs")
-    return Path("theirs").read_bytes()
-
-
-def opened_gcm(sealed: bytes, value: bytes) -> bytes:
-    """`openssl enc` has no GCM; without its tag, it is CTR from the second block."""
-    Path("sealed").write_bytes(sealed[12:-16])
-    shell(f"openssl enc -d -aes-256-ctr -K {value.hex()} -iv {sealed[:12].hex()}00000002 -in sealed -out theirs")
-    return Path("theirs").read_bytes()
-
-
-def encrypts(label: str, file: str, options: str, opened: Callable[[bytes], bytes]) -> None:
-    key(f"encrypt {label} {file} --algorithm {options} --out out")
-    same(opened(Path("out").read_bytes()), file)
-    Path("out").replace("encrypted")
-    key(f"decrypt {label} encrypted --algorithm {options} --out out")
-    same("out", file)
-
-
-def encrypts_stream(mode: str) -> None:
-    def opened(sealed: bytes) -> bytes:
-        Path("sealed").write_bytes(sealed[16:])
-        shell(f"openssl enc -d -aes-256-{mode} -K {SECRET.hex()} -iv {sealed[:16].hex()} -in sealed -out theirs")
-        return Path("theirs").read_bytes()
-
-    encrypts("data", "large", f"aes-{mode}", opened)
-
-
-def wraps(label: str, algorithm: str, digest: str) -> None:
-    """OpenSSL finds the key in the wrapped file, and the unwrapped key works as the original does."""
-    by, again = "rsa-kek" if algorithm.startswith("rsa") else "kek", f"{label}-{algorithm}"
-    how = f"--by {by} --algorithm {algorithm} --hash {digest}"
-    key(f"wrap {label} {how} --out {again}")
-    wrapped = Path(again).read_bytes()
-    if by == "rsa-kek":
-        value = opened_with_rsa(wrapped[:256], OAEP.format(digest, digest))
-        Path("rest").write_bytes(wrapped[256:])
-        value = opened_with_aes("rest", value) if algorithm == "rsa-aes" else value
-    elif algorithm == "aes-gcm":
-        value = opened_gcm(wrapped, KEK)
-    else:
-        value = opened_with_aes(again, KEK, padded=algorithm == "aes-kwp")
-    kind = {"data": "aes", "hmac": "generic", "rsa": "rsa"}.get(label, "ec")
-    key(f"unwrap {again} {how} --kind {kind} --label {again} --for sign")
-    if kind in ("aes", "generic"):
-        assert value == SECRET
-        macs(again, SECRET, "CMAC" if kind == "aes" else "HMAC")
-        return
-    shell(f"openssl pkey -inform der -in theirs -pubout | cmp - {label}.pub")
-    key(f"sign {again} message {'--der' * (kind == 'ec')} --out out")
-    shell(f"openssl dgst -sha256 -verify {label}.pub -signature out message")
-
-
-def derives(curve: str) -> None:
-    key(f"generate ec --size {curve} --label agree-{curve} --for agree")
-    key(f"export agree-{curve} --out agree-{curve}.pub")
-    key(f"derive agree-{curve} --peer {curve}.pub --out out")
-    shell(f"openssl pkeyutl -derive -inkey {curve}.pem -peerkey agree-{curve}.pub -out theirs")
-    same("out", "theirs")
-
-
-def certifies(label: str) -> None:
-    key(f"csr {label} --subject CN=www --host www.example.com --out {label}.csr")
-    shell(f"openssl req -verify -noout -in {label}.csr")
-    key(f"selfsign {label} --subject CN=Root --ca --out {label}.crt")
-    key(f"cert import {label}.crt --label {label} --key {label}")
-    key(f"issue {label} {label}.csr --days 1 --out out")
-    shell(f"openssl verify -CAfile {label}.crt out")
-    key(f"cert export {label} --out out")
-    same("out", f"{label}.crt")
-
-
-def changes() -> None:
+def changes(name: str) -> None:
     key("generate generic --label old")
     key("rename old renamed")
     key("set renamed derive=true")
     key("rotate renamed --label rotated --disable-old")
     key("enable renamed")
     key("mac renamed message")
-    key(f"delete renamed --now test --confirm {data('cluster list', '[0].cluster_id')[-6:]}")
+    key(f"delete renamed --now test --confirm {name}")
     assert "renamed" not in key("list -o name")
-
-
-def rows(digest: str = "sha256") -> Iterator[Row]:
-    """`digest` is the hash for OAEP."""
-    yield "generate aes", lambda: [generates_secret("aes", size) for size in (128, 192, 256)]
-    yield "generate generic", lambda: generates_secret("generic", 256)
-    yield "generate rsa", lambda: generates("rsa")
-    yield from ((f"generate ec {curve}", lambda curve=curve: generates("ec", curve)) for curve in CURVES)
-    yield from ((f"generate {kind}", lambda kind=kind: generates(kind)) for kind in ("ed25519", "x25519", "ml-dsa"))
-    yield "generate, not sensitive", lambda: key("generate rsa --label x --attr sensitive=false")
-    yield "generate, not private", lambda: key("generate ec --label x --attr public.private=false")
-    yield "generate generic that encrypts", lambda: key("generate generic --label x --attr encrypt=true")
-    yield from ((f"import {name}", lambda name=name: imports(name)) for name in FILES)
-    yield "import public key", lambda: same(imported_public_key(), "P-384.pub")
-    pss = "-pkeyopt rsa_padding_mode:pss"
-    yield "sign rsa-pss", lambda: signs("rsa", "rsa.pub", "--algorithm rsa-pss", pss)
-    yield "mac hmac", lambda: macs("hmac", SECRET, "HMAC")
-    yield from ((f"encrypt aes-{mode}, 100 KB", lambda mode=mode: encrypts_stream(mode)) for mode in ("cbc", "ctr"))
-    yield "encrypt aes-gcm", lambda: encrypts("data", "longest", "aes-gcm", lambda sealed: opened_gcm(sealed, SECRET))
-    yield "encrypt aes-gcm, longer IV", lambda: key("encrypt data message --algorithm aes-gcm --iv-length 16 --out out")
-    for name, ours, theirs in (
-        ("rsa-oaep", f"rsa-oaep --hash {digest}", OAEP.format(digest, digest)),
-        ("rsa-oaep, other mask", "rsa-oaep --mgf-hash sha1", OAEP.format("sha256", "sha1")),
-        ("rsa-oaep, local padding", "rsa-oaep --mgf-hash sha1 --local-padding", OAEP.format("sha256", "sha1")),
-        ("rsa-pkcs", "rsa-pkcs", ""),
-    ):
-        yield (
-            f"encrypt {name}",
-            lambda a=ours, b=theirs: encrypts("rsa-data", "message", a, lambda c: opened_with_rsa(c, b)),
-        )
-    for algorithm in ("aes-kwp", "aes-kw", "aes-gcm", "rsa-oaep", "rsa-aes"):
-        for label in ("data", "hmac", *(() if algorithm in ("aes-kw", "rsa-oaep") else ("rsa", "P-256"))):
-            yield f"wrap, unwrap {label} with {algorithm}", lambda a=label, b=algorithm: wraps(a, b, digest)
-    yield from ((f"derive ecdh {curve}", lambda curve=curve: derives(curve)) for curve in CURVES)
-    yield "derive hkdf", lambda: key("derive hmac --hkdf sha256 --out out")
-    yield from ((f"csr, selfsign, issue, cert {each}", lambda each=each: certifies(each)) for each in ("rsa", "P-256"))
-    yield "list, find, show, inventory", lambda: [*map(key, ("list", "find kek", "show kek", "inventory", "cert list"))]
-
-
-def imported_public_key() -> bytes:
-    key("import P-384.pub --label partner")
-    return key("export partner").encode()
-
-
-def table(title: str, tried: Iterator[Row]) -> dict[str, str]:
-    """Make the files and keys that the rows need, run each row, and print the results."""
-    require("openssl", "openssl")
-    for name, how in FILES.items():
-        shell(
-            f"openssl genpkey -algorithm {how} -out {name}.pem && openssl pkey -in {name}.pem -pubout -out {name}.pub"
-        )
-    sizes = {"message": 40, "longest": 16_208, "large": 100_003}
-    for name, content in {"secret": SECRET, "kek.bin": KEK, **{k: os.urandom(n) for k, n in sizes.items()}}.items():
-        Path(name).write_bytes(content)
-    key("import kek.bin --encoding raw --kind aes --label kek --for kek")
-    key("import secret --encoding raw --kind aes --label data --extractable")
-    key("import secret --encoding raw --kind generic --label hmac --extractable")
-    for label, purpose in (("rsa-data", "data"), ("rsa-kek", "kek")):
-        key(f"import rsa.pem --label {label} --for {purpose}")
-    key("import rsa.pub --label rsa-kek --for kek")
-    results = {name: _result(run) for name, run in tried}
-    sys.stdout.write("".join((f"\n{title}\n", *(f"  {name:40} {result}\n" for name, result in results.items()))))
-    return results
-
-
-def _result(run: Callable[[], object]) -> str:
-    try:
-        run()
-    except RefusedBeforehand as refused:
-        return f"refused: {refused}"
-    except AssertionError as failed:
-        return f"FAILED: {' '.join(str(failed).split())[:400]}"
-    return "done"
 
 
 @pytest.mark.parametrize("mode", REFUSED)
 def test_every_verb_and_key_type(mode):
     only_in_a_lab = [
-        ("rename, set, rotate, disable, enable, delete", changes),
+        ("rename, set, rotate, disable, enable, delete", lambda: changes(data("cluster list", "[0].cluster_id")[-6:])),
         ("generate, wrap generic of 33 bytes", lambda: generates_secret("generic", 264)),
         ("bench", lambda: key("bench --seconds 50ms")),
         ("token doctor", lambda: hsmctl("token doctor")),
@@ -279,6 +55,33 @@ def test_every_verb_and_key_type(mode):
         ),
     ]
     with own_lab(f"--hsms 2 --azs 2 --seed-keys 8 --mode {mode}"):
-        results = table(f"lab, {mode}", iter([*rows(), *only_in_a_lab]))
+        results = table(f"lab, {mode}", [*rows(), *only_in_a_lab])
     assert {name for name, result in results.items() if result != "done"} == REFUSED[mode]
-    assert all(results[name].startswith("refused") for name in REFUSED[mode])
+    assert all(results[name].startswith("refused beforehand") for name in REFUSED[mode])
+
+
+def new_softhsm() -> str:
+    Path("tokens").mkdir()
+    Path("softhsm.conf").write_text(f"directories.tokendir = {Path.cwd()}/tokens\n")
+    shell("softhsm2-util --init-token --free --label table --pin 123456 --so-pin 654321", SOFTHSM2_CONF="softhsm.conf")
+    environment = f'environment = {{ SOFTHSM2_CONF = "{Path.cwd()}/softhsm.conf" }}'
+    return f'module = "{module_path()}"\nlabel = "table"\npin = "123456"\n{environment}\n'
+
+
+def test_every_verb_and_key_type_on_a_token(pytestconfig, monkeypatch):
+    given = pytestconfig.getoption("token") and Path(pytestconfig.getoption("token")).read_text()
+    more = [
+        ("rename, set, rotate, disable, enable, delete", lambda: changes("tried")),
+        ("bench", lambda: key("bench --seconds 50ms --on tried --confirm tried")),
+        ("token doctor", lambda: hsmctl("token doctor --on tried")),
+    ]
+    with own_folder() as folder, monkeypatch.context() as patch:
+        entry = given or new_softhsm()
+        Path("pin").touch(mode=0o600)
+        Path("pin").write_text(tomllib.loads(entry)["pin"])
+        lines = ["[[context.t.tokens]]", 'name = "tried"', f'password = {{ file = "{folder}/pin" }}']
+        lines += [line for line in entry.splitlines() if line.partition("=")[0].strip() != "pin"]
+        Path("config.toml").write_text("\n".join(lines))
+        patch.setenv("HSMCTL_CONTEXT", "t")
+        results = table(tomllib.loads(entry)["module"], [*rows("sha1"), *more])
+    assert not [name for name, result in results.items() if result.startswith("FAILED")]
