@@ -242,7 +242,7 @@ class Library:
 
     def _search(self, session: int, address: int, most: int, count: int) -> None:
         page, self._found[session] = self._found[session][:most], self._found[session][most:]
-        words(address, len(page))[:], words(count)[0] = page, len(page)
+        words(address, len(page))[:], words(count)[0] = [*page], len(page)
 
     def _end_search(self, session: int) -> None:
         self._found.pop(session, None)
@@ -411,4 +411,4 @@ def _mechanism_list(_slot: int, address: int, count: int) -> None:
 def _mechanism_info(_slot: int, number: int, info: int) -> None:
     if number not in mechanisms.LISTED:
         raise Failed(Ckr.MECHANISM_INVALID)
-    words(info, 3)[:] = mechanisms.LISTED[number]
+    words(info, 3)[:] = [*mechanisms.LISTED[number]]

@@ -236,4 +236,4 @@ class _Structure(ctypes.Structure):
 
 
 def _structures(items: list[Any]) -> object:
-    return (_Structure * len(items))(*((number, value or None, len(value)) for number, value in items))
+    return (_Structure * len(items))(*(_Structure(number, value or None, len(value)) for number, value in items))
