@@ -37,7 +37,7 @@ def key(line: str) -> str:
         Path("out").unlink(missing_ok=True)
     ended = hsmctl(f"key {line}", (ExitCode.OK, ExitCode.USAGE, ExitCode.DEVICE))
     if ended.code:
-        password = next(path for path in map(Path, ("lab/secrets/ops_cu", "pin")) if path.exists())
+        password = next(path for path in map(Path, ("pin", "lab/secrets/ops_cu")) if path.exists())
         away = password.rename("away")
         try:
             when = "beforehand" if hsmctl(f"key {line}", ANY).err == ended.err else "after the login"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from slow.key_table import generates_secret, key, rows, table
-from support.forked_runs import data, hsmctl, own_folder, own_lab, shell
+from support.forked_runs import data, hsmctl, own_lab, shell
 
 from hsmctl.lab.hsm.softhsm import module_path
 
@@ -68,20 +68,24 @@ def new_softhsm() -> str:
     return f'module = "{module_path()}"\nlabel = "table"\npin = "123456"\n{environment}\n'
 
 
-def test_every_verb_and_key_type_on_a_token(pytestconfig, monkeypatch):
+def test_every_verb_and_key_type_on_a_token(pytestconfig):
     given = pytestconfig.getoption("token") and Path(pytestconfig.getoption("token")).read_text()
     more = [
         ("rename, set, rotate, disable, enable, delete", lambda: changes("tried")),
         ("bench", lambda: key("bench --seconds 50ms --on tried --confirm tried")),
         ("token doctor", lambda: hsmctl("token doctor --on tried")),
     ]
-    with own_folder() as folder, monkeypatch.context() as patch:
+    with own_lab("--empty") as folder:
         entry = given or new_softhsm()
         Path("pin").touch(mode=0o600)
         Path("pin").write_text(tomllib.loads(entry)["pin"])
-        lines = ["[[context.t.tokens]]", 'name = "tried"', f'password = {{ file = "{folder}/pin" }}']
+        lines = [
+            Path("lab/context.toml").read_text(),
+            "[[context.lab.tokens]]",
+            'name = "tried"',
+            f'password = {{ file = "{folder}/pin" }}',
+        ]
         lines += [line for line in entry.splitlines() if line.partition("=")[0].strip() != "pin"]
-        Path("config.toml").write_text("\n".join(lines))
-        patch.setenv("HSMCTL_CONTEXT", "t")
+        Path("lab/context.toml").write_text("\n".join(lines))
         results = table(tomllib.loads(entry)["module"], [*rows("sha1"), *more])
     assert not [name for name, result in results.items() if result.startswith("FAILED")]
