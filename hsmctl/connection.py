@@ -208,13 +208,14 @@ class Connection:
 
     @cached_property
     def hosts(self) -> HostConnections:
-        """The client hosts of the context that SSH reaches, and this machine."""
+        """The client hosts of the context, and this machine."""
         from hsmctl.host.io.client_hosts import HostConnections
         from hsmctl.host.io.ssh_config import SshAddress
 
         entries = [entry for entry in self.context.clients if entry.host]
         addresses = {entry.name: SshAddress(host=entry.host, user=entry.user, port=entry.port) for entry in entries}
-        return HostConnections(addresses, self.context.ssh_config, config_path().parent / "known_hosts")
+        commands = {entry.name: entry.exec for entry in self.context.clients if entry.exec}
+        return HostConnections(addresses, self.context.ssh_config, config_path().parent / "known_hosts", commands)
 
     @cached_property
     def consoles(self) -> CliConsoles:
@@ -245,16 +246,16 @@ class Connection:
         from hsmctl.token.io.agent_tokens import Tokens
 
         context, gate = self.context, self.breaker.gate
-        if context.kind is ContextKind.AWS and any(entry.host or entry.name == "local" for entry in context.clients):
+        if context.kind is ContextKind.AWS and any(entry.remote or entry.name == "local" for entry in context.clients):
             from hsmctl.host.login_check import LockedUserCheck
 
             gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate
 
-        def over_ssh(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
-            return self.hosts.over_ssh(name, deadline)
+        def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
+            return self.hosts.remote(name, deadline)
 
         locks = self.settings.state_folder / "locks"
-        return Tokens(self.clock, locks, context.customer_ca, gate=gate, hosts=over_ssh)
+        return Tokens(self.clock, locks, context.customer_ca, gate=gate, hosts=remote)
 
     @property
     def token_opener(self) -> TokenOpener:

@@ -148,6 +148,8 @@ def _client(client: ClientEntry) -> Iterator[SettingProblem]:
     if client.source and not _is_source(client.source):
         why = f"{client.source!r} is not an instance, network interface, address or prefix"
         yield SettingProblem("source", why, 'for example source = "10.0.1.7"')
+    if client.exec and shutil.which(client.exec[0]) is None:
+        yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command")
     if re.search(r"\s", client.host):
         yield SettingProblem("host", f"{client.host!r} contains a blank", 'host = "app1.internal"')
 

@@ -33,14 +33,16 @@ class TokenEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientEntry:
-    """A client host: its SSH address, its identity in AWS, and the paths of its CloudHSM client.
+    """A client host: how it is reached, its identity in AWS, and the paths of its CloudHSM client.
 
     The client `local` is this machine and has only the paths.
     """
 
     name: str
     host: str = ""
-    """Host name, address or SSH alias; `net probe` needs it."""
+    """Host name, address or SSH alias."""
+    exec: tuple[str, ...] = ()
+    """Instead of SSH, a command that runs a program on the host with its standard input and output."""
     user: str = ""
     port: int | None = None
     source: str = ""
@@ -51,3 +53,8 @@ class ClientEntry:
     """Folder of cloudhsm-cli.cfg and customerCA.crt on the host; empty for the default."""
     sudo: bool = False
     """Whether changes of the CloudHSM client on the host are made with `sudo -n`, because the login is not root."""
+
+    @property
+    def remote(self) -> bool:
+        """Whether it is another machine on which hsmctl can run programs."""
+        return bool(self.host or self.exec)

@@ -72,11 +72,15 @@ def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
     rows = _entries(raw, what, path, _CLIENT_KEYS)
     _refuse_missing(rows, what, "name")
     for place, row in enumerate(rows):
-        elsewhere = row.get("host") or row.get("source")
+        elsewhere = row.get("host") or row.get("exec") or row.get("source")
+        if "exec" in row and not (row["exec"] and row["exec"][0] and "\0" not in "".join(row["exec"])):
+            raise UsageError(f"{what}[{place}].exec", "not a command", 'exec = ["kubectl", "exec", "-i", "POD", "--"]')
+        if "exec" in row and (ssh := [key for key in ("host", "user", "port") if key in row]):
+            raise UsageError(f"{what}[{place}].exec", f"{ssh[0]} is for SSH, which exec replaces", "remove one of them")
         if row["name"] == _THIS_MACHINE and elsewhere:
             raise UsageError(f"{what}[{place}].name", "local is this machine", "use another name")
         if row["name"] != _THIS_MACHINE and not elsewhere:
-            raise UsageError(f"{what}[{place}]", "needs host or source", 'host = "…"')
+            raise UsageError(f"{what}[{place}]", "needs host, exec or source", 'host = "…"')
     return tuple(ClientEntry(**row) for row in rows)
 
 
@@ -247,6 +251,7 @@ _TOKEN_KEYS: Mapping[str, _Parser] = {
 _CLIENT_KEYS: Mapping[str, _Parser] = {
     "name": _string,
     "host": _string,
+    "exec": _strings,
     "user": _string,
     "port": _port,
     "source": _string,

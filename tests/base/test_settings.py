@@ -279,7 +279,9 @@ def test_clients_are_read_with_all_their_keys(tmp_path: Path) -> None:
     [
         ("name = 'local'\nhost = 'x'", "local is this machine"),
         ("host = 'x'", "missing"),
-        ("name = 'app1'", "needs host or source"),
+        ("name = 'app1'", "needs host, exec or source"),
+        ("name = 'app1'\nexec = []", "not a command"),
+        ("name = 'app1'\nexec = ['env']\nhost = 'a'", "host is for SSH"),
         ("name = 'app1'\nhost = 'x'\nport = 70000", "not a TCP port"),
         ("name = 'app1'\nhost = 'x'\nport = true", "not a TCP port"),
         ("name = 'app1'\nhots = 'x'", "unknown key"),

@@ -29,6 +29,7 @@ from hsmctl.token.login import Login
 CLUSTER = "cluster-a2b3c4d5e6f"
 PASSWORD = "planted-admin-secret"  # must not appear in any output
 FRESH = "planted-new-secret"
+POD = ("env", "PATH=/usr/bin:/bin")
 ADMIN = Login("admin", Secret(PASSWORD))
 
 
@@ -52,13 +53,15 @@ class Host:
     def consoles(self) -> CliConsoles:
         entry = ClientEntry(
             name=self.name,
-            host="" if self.name == "local" else "app1",
+            host="app1" if self.name == "app1" else "",
+            exec=POD if self.name == "pod" else (),
             cli=str(self.folder / "cloudhsm-cli"),
             config_folder=str(self.folder),
         )
         clock = SystemClock()
         gate = FileBreaker(self.folder / "breaker", clock, turn=60).gate
-        return CliConsoles(HostConnections({"app1": SshAddress(host="app1")}, self.ssh_config), [entry], gate, clock)
+        hosts = HostConnections({"app1": SshAddress(host="app1")}, self.ssh_config, commands={"pod": POD})
+        return CliConsoles(hosts, [entry], gate, clock)
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +70,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
         yield listening
 
 
-@pytest.fixture(params=["local", "app1"])
+@pytest.fixture(params=["local", "app1", "pod"])
 def host(request: pytest.FixtureRequest, tmp_path: Path, server: Sshd) -> Host:
     program = Path(__file__).parents[1] / "support" / "host" / "fake_cloudhsm_cli.py"
     start = tmp_path / "cloudhsm-cli"
@@ -213,7 +216,7 @@ def test_a_host_without_the_client_or_the_cluster_says_so(host: Host) -> None:
 
 
 def test_a_changed_host_key_ends_it_before_anything_is_sent(host: Host, server: Sshd, tmp_path: Path) -> None:
-    if host.name == "local":
+    if host.name != "app1":
         host = Host(host.folder, "app1", host.ssh_config)
     other = sshd.make_key(tmp_path / "other")
     known = tmp_path / "known_hosts"

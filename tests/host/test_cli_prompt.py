@@ -55,3 +55,32 @@ def test_output_without_an_end_is_refused(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(cli_prompt, "_MOST_BYTES", 10_000)
     with pytest.raises(Unreachable, match="without an answer"):
         CliDialog(ScriptedTerminal(["x" * 20_000], 1000), SystemClock(), 5).ask("user list")
+
+
+LOG = "2027-01-05T10:00:00.000Z INFO  [700] ThreadId(1) [cloudhsm_provider] "
+NOTE = "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\r\n"
+MESSAGES = (
+    f"{LOG}HSMs to be removed: {{}}\r\n",
+    f'{LOG}{{"error_code": 1}} -> Enter password:\r\n',
+    "\x1b[2m2027-01-05T10:00:00.000Z\x1b[0m \x1b[31mERROR\x1b[0m Error: no log: Permission denied\r\n",
+    f"{LOG}again\r\n" * 100,
+    f"thread 'CloudHSM Worker' panicked at 'no appender: Os {{ message: \"Permission denied\" }}', a.rs:4:5\r\n{NOTE}",
+    f"\r\nthread '<unnamed>' panicked at src/a.rs:4:5:\r\nno appender: Permission denied\r\n{NOTE}",
+    "thread 'main' panicked at src/a.rs:4:5:\r\nno appender\r\n",
+    f"thread 'main' panicked at src/a.rs:4:5:\r\nno appender\r\nstack backtrace:\r\n   0: a::b\r\n{NOTE}",
+)
+
+
+@pytest.mark.parametrize("size", [7, 100, 65536])
+@pytest.mark.parametrize("message", MESSAGES, ids=range(len(MESSAGES)))
+def test_log_lines_and_panics_disturb_nothing(message: str, size: int) -> None:
+    first, rest = listing(3).split("\n", 1)
+    texts = [f"{message}Enter password:{message}", f"\r\n{message}{first}\n{message}{rest}{message}"]
+    terminal = ScriptedTerminal(texts, size)
+    assert len(users(CliDialog(terminal, SystemClock(), 5).ask("login", {PASSWORD: Secret("planted")}))) == 3
+    assert terminal.sent == [b"login\n", b"planted\n"]
+
+
+def test_a_label_may_look_like_a_log_line() -> None:
+    text = json.dumps({"error_code": 0, "data": {"message": f"> {LOG}"}}, indent=2)
+    assert CliDialog(ScriptedTerminal([f"{text}\n{PROMPT}"], 9), SystemClock(), 5).ask("key list").says == f"> {LOG}"

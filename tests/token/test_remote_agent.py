@@ -19,7 +19,6 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
-from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.sync.rules.comparison import SyncVerdict, compare
 from hsmctl.token.io.agent_tokens import Tokens
 from hsmctl.token.io.remote_agent import COMMAND
@@ -44,14 +43,10 @@ class Site:
     def __init__(self, folder: Path, server: Sshd) -> None:
         self.configurations = [make_token(folder / name) for name in ("east", "west")]
         (folder / "ssh_config").write_text(server.client_config("app1"))
-        machines = HostConnections({"app1": SshAddress(host="app1")}, folder / "ssh_config")
-
-        def connect(name: str, deadline: float) -> SshHost:
-            host = machines.connect(name, deadline)
-            assert isinstance(host, SshHost)
-            return host
-
-        self.tokens = Tokens(FixedClock(), folder / "locks", hosts=connect)
+        machines = HostConnections(
+            {"app1": SshAddress(host="app1")}, folder / "ssh_config", commands={"pod": ("env", "PATH=/usr/bin:/bin")}
+        )
+        self.tokens = Tokens(FixedClock(), folder / "locks", hosts=machines.remote)
 
     def replica(self, place: int, *, hosted: bool = True, module: str = MODULE) -> Replica:
         configuration = quote(f"SOFTHSM2_CONF={self.configurations[place]}", safe="")
@@ -87,6 +82,13 @@ def test_local_and_remote_tokens_are_compared_in_one_check(site: Site) -> None:
     report = compare([site.read(hosted), site.read(other)])
     assert report.verdict is SyncVerdict.NOT_IN_SYNC
     assert [str(row.identity) for row in report.differences] == ["both"]
+
+
+def test_the_agent_runs_behind_exec(site: Site) -> None:
+    site.make(0, "both")
+    behind = Replica(name="pod", address=site.replica(0).address.replace("ssh:app1:", "ssh:pod:"))
+    report = compare([site.read(behind), site.read(site.replica(0, hosted=False))])
+    assert ([str(row.identity) for row in report.rows], report.differences) == (["both"], ())
 
 
 def test_keys_on_a_client_host_can_be_proved(site: Site) -> None:

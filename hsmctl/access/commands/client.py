@@ -42,6 +42,8 @@ class ClientHostRow:
     source: str | None
     cli: str | None
     config_folder: str | None
+    exec: str | None = None
+    """The program that reaches the host instead of SSH."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -202,6 +204,7 @@ def _host(entry: ClientEntry) -> ClientHostRow:
         source=entry.source or None,
         cli=entry.cli or None,
         config_folder=entry.config_folder or None,
+        exec=entry.exec[0] if entry.exec else None,
     )
 
 
@@ -293,7 +296,7 @@ LIST = list_view(
     ClientHostRow,
     (
         Column(title="CLIENT", cell=lambda row: row.name),
-        Column(title="HOST", cell=lambda row: row.host or ("this machine" if row.name == "local" else "–")),
+        Column(title="HOST", cell=lambda row: row.host or row.exec or ("this machine" if row.name == "local" else "–")),
         Column(title="USER", cell=lambda row: row.user or ""),
         Column(title="SOURCE", cell=lambda row: row.source or ""),
         Column(title="CLI", cell=lambda row: row.cli or "", wide=True),

@@ -145,6 +145,8 @@ class ClientSettings:
     """Folder of its configuration; null is /opt/cloudhsm/etc."""
     sudo: bool = False
     """Whether its files are changed with sudo."""
+    exec: str | None = None
+    """The program that reaches the host instead of SSH; its arguments are left out, because they may be secret."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,6 +231,7 @@ def _client(entry: ClientEntry) -> ClientSettings:
         cli=entry.cli or None,
         config_folder=entry.config_folder or None,
         sudo=entry.sudo,
+        exec=entry.exec[0] if entry.exec else None,
     )
 
 
@@ -303,6 +306,7 @@ EXAMPLE = """\
 # [[context.prod.clients]]              # a host that uses the HSMs, for net and client commands
 # name = "app1"
 # host = "app1.internal"                # SSH host; user and port as in ~/.ssh/config
+# exec = ["kubectl", "exec", "-i", "POD", "--"]    # instead of host; see hsmctl help client-hosts
 # source = "i-0a1b2c3d4e5f60718"        # instance, interface, address or prefix in AWS
 # cli = "/opt/cloudhsm/bin/cloudhsm-cli"
 # config_folder = "/opt/cloudhsm/etc"

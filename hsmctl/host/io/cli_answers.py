@@ -27,6 +27,14 @@ from hsmctl.host.rules.user import INCONSISTENT, UNKNOWN, HsmInfo, HsmUser
 
 _ESCAPE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[()][0-9A-Za-z]|[=>78cDEHMNOZ])")
 """Terminal control sequences: CSI, OSC and short ones (ECMA-48)."""
+_LOG_LINE = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d\S* +\[?(?:TRACE|DEBUG|INFO|WARN|ERROR)\b"
+_PANIC = r"thread '[^'\n]*'(?: \(\d+\))? panicked at "
+_BACKTRACE = r"note: (?:run with|Some details)"
+LOG_START = re.compile(f"{_LOG_LINE}|{_PANIC}|{_BACKTRACE}")
+"""What cloudhsm-cli prints from threads of its own, at any moment, if it cannot write its log file."""
+_MESSAGE = rf"(?:{_LOG_LINE}.*|{_PANIC}(?:(?:[^\n>]*\n)+?{_BACKTRACE}.*|.*:\n.*|.*[^:\n])|{_BACKTRACE}.*)\n"
+_BETWEEN_ANSWERS = re.compile(rf'^([^"\n]{{0,200}}?[>:] ?)??(?:(?(1)\n?){_MESSAGE})+', re.MULTILINE)
+"""Such messages at the start of a line, or after a prompt or a question. A key's label is in neither place."""
 _EARLY = re.compile(r"^\s*Error: *(.*)$", re.MULTILINE)
 _OBJECT = re.compile(r'\{\s*"')
 _MOST_BROKEN = 100
@@ -60,6 +68,7 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
         HsmctlError: the command failed; the type depends on its message.
     """
     envelope = next(envelopes(stdout), None) or next(envelopes(stderr), None)
+    envelope = envelope or next(envelopes(re.sub(_MESSAGE, "", cleaned(stdout))), None)  # one inside the answer
     if envelope is None:
         raise _without_envelope(what, stdout, stderr)
     code, data = envelope["error_code"], envelope.get("data")
@@ -85,6 +94,11 @@ def cleaned(text: str) -> str:
     return _ESCAPE.sub("", text).replace("\r\n", "\n").replace("\r", "\n").replace("\\\n", "")
 
 
+def without_log(text: str) -> str:
+    """A cleaned text without log lines and panics."""
+    return _BETWEEN_ANSWERS.sub(r"\1", text) if LOG_START.search(text) else text
+
+
 def _object_at(text: str, place: int) -> tuple[object, int]:
     """The JSON value that begins at this index, and the index after it; None if there is none."""
     try:
@@ -102,7 +116,8 @@ def _sentence(data: object) -> str:
 
 def _without_envelope(what: str, stdout: str, stderr: str) -> HsmctlError:
     """The error of a command that printed no JSON. The cause is its configuration, connection or arguments."""
-    said = [line.strip() for line in cleaned(f"{stderr}\n{stdout}").splitlines() if line.strip()]
+    text = cleaned(f"{stderr}\n{stdout}")
+    said = [line.strip() for line in (without_log(text).strip() or text).splitlines() if line.strip()]
     early = _EARLY.search("\n".join(said))
     if early:
         return as_error(what, early[1].strip().strip('"'))

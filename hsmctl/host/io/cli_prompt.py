@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
-from hsmctl.host.io.cli_answers import CliAnswer, answer, cleaned, envelopes
+from hsmctl.base.text_format import printable
+from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, without_log
 from hsmctl.host.io.terminal import Terminal
 
 Reply = Secret | Callable[[], str]
@@ -22,12 +23,13 @@ PASSWORD = "password"  # noqa: S105 - a word of the question
 SIGNED_TOKEN = "signed token file path"  # noqa: S105
 PUBLIC_KEY = "public key PEM file path"
 
-_PROMPT = re.compile(r"[^\"{}]{0,200}>[ ]?")
+_PROMPT = re.compile(r"[^\"'{}]{0,200}>[ ]?")
 """`aws-cloudhsm > `. With several clusters it also contains user and cluster, so only the end is fixed (measured)."""
 _QUESTION = re.compile(r"([^\"{}]{0,200}(?:password|file path)[^\"{}]{0,200}):[ ]?", re.IGNORECASE)
 _MISSING = re.compile(r": (?:not found|No such file or directory|Permission denied)\s*\Z")
 """The messages of a shell if there is no such program."""
 _LINE = re.compile(r'(?:[\w ./:=@+-]|"[^"\\\x00-\x1f\x7f-\x9f]*")+')
+_START = "cloudhsm-cli interactive"
 _MOST_QUESTIONS = 4
 _MOST_BYTES = 64 * 1024 * 1024
 """The longest output of one command; 16,000 users take 4 MB."""
@@ -48,7 +50,7 @@ class CliDialog:
         self._terminal = terminal
         self._clock = clock
         self._seconds = seconds
-        self._read("cloudhsm-cli interactive", self._deadline())
+        self._read(_START, self._deadline())
 
     def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
         """Run a command and return its answer. `replies` has the answers to its questions, by a part of the question.
@@ -103,17 +105,21 @@ class CliDialog:
                 why = f"it printed more than {_MOST_BYTES // 1024**2} MB without an answer"
                 raise Unreachable(what, why, "run the command on that host by hand")
             end = _end(printed)
-            if _prompted(end) or _question(end):
-                text = cleaned(printed.decode("utf-8", "replace"))
+            if _prompted(end) or _question(_last_line(end)) or LOG_START.search(end):
+                text = without_log(cleaned(printed.decode("utf-8", "replace")))
                 if _prompted(text) or _question(text):
                     return text
         text = cleaned(printed.decode("utf-8", "replace"))
-        if _MISSING.search(text):
+        if _MISSING.search(without_log(text)):
             raise Conflict(
                 "no cloudhsm-cli on this host", text.strip(), "install it, or set cli for this client in the context"
             )
-        if "Error:" in text:
+        if "Error:" in without_log(text):
             answer(what, text)
+        if what == _START and text.strip():
+            raise Unreachable(
+                "cloudhsm-cli did not start", printable(" ".join(text.split())[-300:]), "hsmctl client check"
+            )
         raise Unreachable(
             what, "the connection ended before the answer", "the command may have been run: check before you repeat it"
         )
@@ -123,9 +129,9 @@ class CliDialog:
 
 
 def _end(printed: bytearray) -> str:
-    """The last line of the output. To clean all of it after each part would take time that grows with its square."""
+    """The last lines of the output. To clean all of it after each part would take time that grows with its square."""
     text = cleaned(printed[-_END_BYTES:].decode("utf-8", "replace"))
-    return _last_line(text) if len(printed) <= _END_BYTES or "\n" in text else ""
+    return text if len(printed) <= _END_BYTES or "\n" in text else ""
 
 
 def _last_line(text: str) -> str:
@@ -134,10 +140,10 @@ def _last_line(text: str) -> str:
 
 def _prompted(text: str) -> bool:
     """Whether the output ends with the prompt."""
-    return _PROMPT.fullmatch(_last_line(text)) is not None
+    return _PROMPT.fullmatch(line := _last_line(text)) is not None and not LOG_START.search(line)
 
 
 def _question(text: str) -> str:
     """The question at the end of the output; empty if there is none, or an answer is already there."""
     found = _QUESTION.fullmatch(_last_line(text))
-    return found[1].strip() if found and not any(envelopes(text)) else ""
+    return found[1].strip() if found and not LOG_START.search(found[0]) and not any(envelopes(text)) else ""

@@ -1,4 +1,4 @@
-"""Client hosts: this machine, and the hosts of the context over SSH."""
+"""Client hosts: this machine, and the hosts of the context over SSH or behind a command."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.context_clients import unknown_client
+from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig
 from hsmctl.host.io.ssh_connection import SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
@@ -26,16 +27,22 @@ class HostConnections:
     """Connects to this machine and to the client hosts of the context, by name."""
 
     def __init__(
-        self, addresses: Mapping[str, SshAddress], ssh_config: Path | None = None, known_hosts: Path | None = None
+        self,
+        addresses: Mapping[str, SshAddress],
+        ssh_config: Path | None = None,
+        known_hosts: Path | None = None,
+        commands: Mapping[str, Sequence[str]] | None = None,
     ) -> None:
         """`ssh_config` replaces the SSH configuration of the user and the system.
 
-        `known_hosts` is hsmctl's own file of host keys, for configurations that keep none.
+        `known_hosts` is hsmctl's own file of host keys, for configurations that keep none. `commands` has
+        the `exec` of the hosts without SSH.
         """
         self._addresses = addresses
+        self._commands = commands or {}
         self._routes = SshRoutes(SshConfig(ssh_config, own_known_hosts=known_hosts))
 
-    def connect(self, name: str, deadline: float) -> LocalHost | SshHost:
+    def connect(self, name: str, deadline: float) -> LocalHost | SshHost | ExecHost:
         """Connect to a host.
 
         Raises:
@@ -46,18 +53,20 @@ class HostConnections:
         """
         if name == LOCAL:
             return LocalHost()
+        if name in self._commands:
+            return ExecHost(name, self._commands[name], deadline)
         if name not in self._addresses:
-            raise unknown_client(name, self._addresses)
+            raise unknown_client(name, (*self._addresses, *self._commands))
         return SshHost(name, self._routes.connect(self._addresses[name], deadline))
 
-    def over_ssh(self, name: str, deadline: float) -> SshHost:
-        """The machine, ready; never this one.
+    def remote(self, name: str, deadline: float) -> SshHost | ExecHost:
+        """Connect to a host other than this machine.
 
         Raises:
             UsageError: it is this machine.
         """
         host = self.connect(name, deadline)
-        if not isinstance(host, SshHost):
+        if isinstance(host, LocalHost):
             raise UsageError(f"ssh:{name}", "it is this machine", "module:PATH asks a module of this machine")
         return host
 

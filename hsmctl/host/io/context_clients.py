@@ -38,11 +38,11 @@ class ConnectedClient(NamedTuple):
 
 
 class ContextClients:
-    """The clients with an SSH address, and this machine if the context lists it."""
+    """The clients with `host` or `exec`, and this machine if the context lists it."""
 
     def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._hosts = hosts
-        self._entries = {entry.name: entry for entry in entries if entry.host or entry.name == LOCAL}
+        self._entries = {entry.name: entry for entry in entries if entry.remote or entry.name == LOCAL}
         self._clock = clock
 
     def names(self) -> tuple[str, ...]:
@@ -68,4 +68,4 @@ class ContextClients:
 def unknown_client(name: str, known: Iterable[str]) -> Conflict:
     """The error for a name that no client has."""
     have = f"the context has: {', '.join(known) or 'none'}"
-    return Conflict(f"no client {name}", have, "add it to [[context.NAME.clients]] with its host")
+    return Conflict(f"no client {name}", have, "add it to [[context.NAME.clients]] with host or exec")

@@ -50,7 +50,7 @@ class ContextMeanings:
         """The value of a default that `Uses.settings` lists."""
         context = self.context
         if key == "first client":
-            return self.client(next((each.name for each in context.clients if each.host or each.name == LOCAL), ""))
+            return self.client(next((each.name for each in context.clients if each.remote or each.name == LOCAL), ""))
         values = {
             "customer_ca": (context.customer_ca,),
             "hardware_roots": context.hardware_roots,
@@ -60,9 +60,11 @@ class ContextMeanings:
 
     def _host(self, name: str) -> str:
         """Host name and port as SSH's configuration gives them, because an alias can be changed there."""
-        entry = next((each for each in self.context.clients if each.name == name and each.host), None)
+        entry = next((each for each in self.context.clients if each.name == name and each.remote), None)
         if name == LOCAL or entry is None:
             return THIS_MACHINE if name == LOCAL else ""
+        if entry.exec:  # its arguments may be secret
+            return f"{entry.exec[0]} {sha256(repr(entry.exec).encode()).hexdigest()[:8]}"
         from hsmctl.host.io.ssh_config import SshAddress, SshConfig
 
         address = SshAddress(host=entry.host, user=entry.user, port=entry.port)

@@ -82,7 +82,7 @@ class LocalTerminal:
                 return os.read(self._master, _CHUNK)
             if ended:
                 return b""
-        raise _late()
+        raise timed_out()
 
     def close(self) -> None:
         """Close the terminal. The program gets SIGHUP, and SIGKILL if it does not end in time."""
@@ -117,7 +117,7 @@ class SshTerminal:
         try:
             return self._channel.recv(_CHUNK)
         except TimeoutError as error:
-            raise _late() from error
+            raise timed_out() from error
         except (paramiko.SSHException, OSError):
             return b""
 
@@ -135,7 +135,8 @@ def _prepare(slave: int) -> None:
     fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
 
 
-def _late() -> Unreachable:
+def timed_out() -> Unreachable:
+    """The error of a terminal without output."""
     return Unreachable(
         "no answer from cloudhsm-cli",
         "the time limit was reached",

@@ -280,12 +280,12 @@ def probe(
 
 
 def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[str, ...]:
-    """The named clients; if none are named, only this machine (--local) or all clients with a host.
+    """The named clients; if none are named, only this machine (--local) or all with host or exec.
 
     Raises:
         Conflict: the context has no such client, or none at all.
     """
-    known = [entry.name for entry in session.connection.context.clients if entry.host]
+    known = [entry.name for entry in session.connection.context.clients if entry.remote]
     chosen = tuple(dict.fromkeys(words)) or (() if local else tuple(known))
     for name in chosen:
         if name not in known:
@@ -295,7 +295,7 @@ def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[st
     return (*([LOCAL] if local else []), *chosen)
 
 
-_REGISTER = "add it to [[context.NAME.clients]] with its host"
+_REGISTER = "add it to [[context.NAME.clients]] with host or exec"
 _PART_FOR_AWS = 2 / 3
 """The part of the time limit after which the static analysis is given up, so that the probes still run."""
 

@@ -21,6 +21,7 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.pem import read_certificates
 from hsmctl.connection import Connection
 from hsmctl.host.client_host import ClientHost
+from hsmctl.host.io.exec_host import ExecProcess
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget, closed
 from hsmctl.net.io.outer_tls import HandshakeResult, do_handshake
 
@@ -114,6 +115,8 @@ class TlsProber:
         began = time.monotonic()
         way = host.open_stream(target.address, target.port, min(deadline, began + self._limits.open))
         ended = time.monotonic()
+        if isinstance(way, ExecProcess):
+            return _Opened(way, way.connect_seconds)
         if not isinstance(way, ConnectionFailure):
             return _Opened(way, max(0.0, ended - began - host.round_trip))
         if way.answer is ProbeAnswer.TIMED_OUT and ended >= deadline:

@@ -1,0 +1,89 @@
+"""Client hosts behind `exec`, with commands that pass on arguments, statuses and standard error in different ways."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.host.client_host import CommandResult
+from hsmctl.host.io.exec_host import ExecHost
+from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer
+
+PLAIN = ("env", "PATH=/usr/bin:/bin")
+
+
+def soon(seconds: float = 20) -> float:
+    return time.monotonic() + seconds
+
+
+def with_only(folder: Path, *programs: str) -> closing[ExecHost]:
+    for program in ("sh", "env", "stty", *programs):
+        (folder / program).symlink_to(str(shutil.which(program, path="/usr/bin:/bin")))
+    return closing(ExecHost("pod", ("env", f"PATH={folder}"), soon()))
+
+
+@pytest.mark.parametrize(
+    "command", [PLAIN, ("bash",), ("sh", "-c"), ("sh", "-c", 'echo Welcome; "$@" 2>&1; echo Bye; exit 0', "--")]
+)
+def test_input_output_and_status_arrive_unchanged(command: tuple[str, ...]) -> None:
+    data = b"-" + bytes(range(256)) * 600
+    with closing(ExecHost("pod", command, soon())) as host:
+        assert host.run(("sh", "-c", "cat; echo 'a b' >&2; exit 3"), data, soon()) == CommandResult(3, data, b"a b")
+        assert host.run(("true",), data, soon()) == CommandResult(0, b"", b"")
+        assert host.run(("/no/such",), b"", soon()).status == 127
+
+
+def test_a_command_that_hangs_ends_at_the_deadline() -> None:
+    with closing(ExecHost("pod", PLAIN, soon())) as host:
+        with pytest.raises(Unreachable, match="time limit"):
+            host.run(("sleep", "30"), b"", soon(0.1))
+        assert host.run(("echo", "a"), b"", soon()).stdout == b"a\n"
+
+
+def test_a_command_without_a_shell_says_why() -> None:
+    with pytest.raises(Unreachable, match='pods "a" not found'):
+        ExecHost("pod", ("sh", "-c", "echo 'pods \"a\" not found' >&2; exit 1"), soon())
+    with pytest.raises(UsageError, match="cannot run /no/such"):
+        ExecHost("pod", ("/no/such",), soon())
+    with pytest.raises(UsageError, match="gives a terminal"):
+        ExecHost("pod", ("script", "/dev/null", "-qc"), soon())
+
+
+@pytest.mark.parametrize("program", ["python3", "script"])
+def test_a_terminal_has_no_echo(tmp_path: Path, program: str) -> None:
+    with with_only(tmp_path, program) as host:
+        terminal = host.open_terminal(("sh", "-c", "[ -t 0 ] && echo asks; read -r word; echo ${#word}"), soon())
+        printed = terminal.receive(soon())
+        terminal.send(b"planted\n")
+        while part := terminal.receive(soon()):
+            printed += part
+    assert printed.split() == [b"asks", b"7"]
+
+
+def test_a_bare_host_says_what_it_lacks(tmp_path: Path) -> None:
+    with with_only(tmp_path) as host:
+        assert host.open_stream("127.0.0.1", 1, soon()) == ConnectionFailure(
+            ProbeAnswer.PROHIBITED, "the host has no python3; use --method command"
+        )
+        with pytest.raises(UsageError, match="neither python3 nor script"):
+            host.open_terminal(("sh",), soon())
+
+
+def test_connections_are_opened_from_the_host() -> None:
+    with closing(ExecHost("pod", PLAIN, soon())) as host, socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        address, port = server.getsockname()
+        assert host.open_stream(address, port, soon()) == ConnectionFailure(ProbeAnswer.REFUSED, "Connection refused")
+        server.listen()
+        stream = host.open_stream(address, port, soon())
+        assert not isinstance(stream, ConnectionFailure)
+        with server.accept()[0] as peer:
+            stream.send(b"\0ping", soon())
+            peer.sendall(peer.recv(5))
+        assert (stream.receive(soon()), stream.receive(soon())) == (b"\0ping", b"")
