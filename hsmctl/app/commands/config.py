@@ -306,7 +306,7 @@ EXAMPLE = """\
 # [[context.prod.clients]]              # a host that uses the HSMs, for net and client commands
 # name = "app1"
 # host = "app1.internal"                # SSH host; user and port as in ~/.ssh/config
-# exec = ["kubectl", "exec", "-i", "POD", "--"]    # instead of host; see hsmctl help client-hosts
+#            # or exec = ["kubectl", "exec", "-i", "POD", "--"] instead; see hsmctl help client-hosts
 # source = "i-0a1b2c3d4e5f60718"        # instance, interface, address or prefix in AWS
 # cli = "/opt/cloudhsm/bin/cloudhsm-cli"
 # config_folder = "/opt/cloudhsm/etc"
