@@ -15,6 +15,7 @@ from types import FrameType
 
 from hsmctl import __version__
 from hsmctl.agent.conversation import Conversation
+from hsmctl.agent.frame import PARAMETERS
 from hsmctl.agent.inventory import Module
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.module_start import answer_requests, reserve_output, start_module
@@ -36,9 +37,9 @@ def main(path: str, lock: str | None = None) -> None:
 
 def _start(path: str, lock: str | None) -> Module:
     """Load and initialize the module. If a call hangs, the lock is kept even after the parent has ended."""
+    module = Module(path, os.environ.get(PARAMETERS, ""))
     if lock:
-        return start_module(path, os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
-    module = Module(path)
+        return start_module(module, os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     module.initialize()
     return module
 

@@ -7,11 +7,12 @@ standard library, because it is also sent to client hosts.
 from __future__ import annotations
 
 import ctypes
+import os
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from hsmctl.agent.ckr import NOT_LOADED, WORD, DirectCalls
 from hsmctl.agent.ckr import Refused as Refused
-from hsmctl.agent.ckr import ckr_name, numbers
 from hsmctl.agent.object_reader import BITS as BITS
 from hsmctl.agent.object_reader import ObjectReader, ReadPage
 
@@ -45,21 +46,25 @@ class Module:
     Every method raises Refused if the library does not return CKR_OK.
     """
 
-    def __init__(self, path: str) -> None:
-        """Load the library; raises Refused if that fails."""
-        self.path = path
-        function, self.table = ctypes.CFUNCTYPE(_WORD), ctypes.POINTER(ctypes.c_void_p)()
-        try:
-            ctypes.CDLL(path).C_GetFunctionList(ctypes.byref(self.table))
-            made = {name: function(self.table[index]) for name, index in _FUNCTIONS.items()}
-            made["C_GetAttributeValue"].argtypes = (_WORD, _WORD, ctypes.c_void_p, _WORD)
-            self.functions: dict[str, Callable[..., int]] = {**made}
-        except (OSError, AttributeError, ValueError) as error:
-            raise Refused("", f"cannot load {path}: {error}") from error
+    def __init__(self, path: str, parameters: str = "") -> None:
+        """Load the library; raises Refused if that fails. `parameters` are for C_Initialize."""
+        self.path, self.direct = path, DirectCalls(path)
+        self.table, self.functions, self.call = self.direct.table, self.direct.functions, self.direct.call
+        self._parameters = ctypes.create_string_buffer(os.fsencode(parameters))
 
     def initialize(self) -> None:
-        """Call C_Initialize with the operating system's locks; without them SoftHSM corrupts its memory and files."""
-        self.call("C_Initialize", (_WORD * 6)(0, 0, 0, 0, _CKF_OS_LOCKING_OK, 0))
+        """Call C_Initialize with the operating system's locks; without them SoftHSM corrupts its memory and files.
+
+        Parameters are passed in pReserved. NSS's structure has one more field behind it.
+        """
+        reserved = ctypes.addressof(self._parameters) if self._parameters.value else 0
+        try:
+            self.call("C_Initialize", (WORD * 7)(0, 0, 0, 0, _CKF_OS_LOCKING_OK, reserved))
+        except Refused as refused:
+            if refused.ckr != "CKR_ARGUMENTS_BAD":
+                raise
+            how = "refused its init_parameters" if reserved else "probably needs init_parameters, as NSS does"
+            raise Refused(NOT_LOADED, f"{self.path} {how}: {refused}") from refused
 
     def finalize(self) -> None:
         """Call C_Finalize, which ends every session."""
@@ -77,9 +82,9 @@ class Module:
 
     def slots(self) -> list[Slot]:
         """Every slot that holds a token."""
-        count = _WORD()
+        count = WORD()
         self.call("C_GetSlotList", 1, None, ctypes.byref(count))
-        ids = (_WORD * count.value)()
+        ids = (WORD * count.value)()
         self.call("C_GetSlotList", 1, ids, ctypes.byref(count))
         return [self.slot(slot_id) for slot_id in ids[: count.value]]
 
@@ -88,12 +93,12 @@ class Module:
         info = ctypes.create_string_buffer(_CK_TOKEN_INFO_BYTES)
         self.call("C_GetTokenInfo", slot_id, info)
         label, manufacturer, model, serial = (_text(info.raw[a:b]) for a, b in ((0, 32), (32, 64), (64, 80), (80, 96)))
-        flags = _WORD.from_buffer(info, 96).value
+        flags = WORD.from_buffer(info, 96).value
         return Slot(slot_id, label, serial, manufacturer, model, bool(flags & _CKF_TOKEN_INITIALIZED))
 
     def open(self, slot_id: int) -> ModuleSession:
         """Open a session, always read/write: CloudHSM's library refuses read-only ones."""
-        handle = _WORD()
+        handle = WORD()
         self.call("C_OpenSession", slot_id, _CKF_RW_SERIAL_SESSION, None, None, ctypes.byref(handle))
         return ModuleSession(slot_id, handle.value)
 
@@ -133,9 +138,9 @@ class Module:
 
     def find(self, session: ModuleSession) -> list[int]:
         """The handles of all token objects, from one search, which is always finished."""
-        true, page, count = ctypes.c_ubyte(1), (_WORD * 1000)(), _WORD(1)
+        true, page, count = ctypes.c_ubyte(1), (WORD * 1000)(), WORD(1)
         handles: list[int] = []
-        self.call("C_FindObjectsInit", session.handle, (_WORD * 3)(_CKA_TOKEN, ctypes.addressof(true), 1), 1)
+        self.call("C_FindObjectsInit", session.handle, (WORD * 3)(_CKA_TOKEN, ctypes.addressof(true), 1), 1)
         try:
             while count.value:
                 self.call("C_FindObjects", session.handle, page, len(page), ctypes.byref(count))
@@ -144,30 +149,13 @@ class Module:
             self.call("C_FindObjectsFinal", session.handle)
         return handles
 
-    def call(self, name: str, *arguments: object, expected: tuple[int, ...] = (0,)) -> int:
-        """Call a function, with numbers as CK_ULONG; raises Refused for an unexpected return value."""
-        value = self.functions[name](*[_WORD(value) if isinstance(value, int) else value for value in arguments])
-        if value not in expected:
-            raise Refused(ckr_name(value), f"{name} failed")
-        return value
-
 
 TokenOperation = Callable[[Module, ModuleSession, Mapping[str, Any]], Mapping[str, object]]
 """Runs an additional operation in a logged-in session; raises Refused."""
 Listing = Callable[[Module, ModuleSession, Mapping[str, Any]], Iterator[list[dict[str, Any]]]]
 """Lists objects in batches like `inventory`, with additional fields; raises Refused."""
-_WORD = ctypes.c_ulong
-"""CK_ULONG; as wide as a pointer on every system that hsmctl supports (LP64)."""
 _CK_INFO_BYTES, _CK_TOKEN_INFO_BYTES, _CKA_TOKEN = 88, 208, 0x001
 _CKU_USER, _CKF_OS_LOCKING_OK, _CKF_RW_SERIAL_SESSION, _CKF_TOKEN_INITIALIZED = 1, 0x2, 0x6, 0x400
-
-
-_FUNCTIONS = numbers("""
-    C_Initialize 1 C_Finalize 2 C_GetInfo 3 C_GetSlotList 5 C_GetTokenInfo 7 C_OpenSession 0D C_CloseSession 0E
-    C_Login 13 C_GetAttributeValue 19 C_FindObjectsInit 1B C_FindObjects 1C C_FindObjectsFinal 1D C_CreateObject 15
-    C_DestroyObject 17 C_EncryptInit 1E C_Encrypt 1F C_DecryptInit 22 C_Decrypt 23 C_SignInit 2B C_Sign 2C C_WrapKey 3D
-""")
-"""The functions used, with their index in CK_FUNCTION_LIST, counted in words; index 0 is the version."""
 
 
 def _text(field: bytes) -> str:

@@ -52,7 +52,7 @@ def reserve_output() -> Write:
     return write
 
 
-def start_module(path: str, lock: int) -> Module:
+def start_module(module: Module, lock: int) -> Module:
     """Initialize a module. `lock` is an open file; for SoftHSM it stays locked until this process ends.
 
     Only an initialized library reports its manufacturer, and SoftHSM reads every object when it is initialized. If the
@@ -60,9 +60,8 @@ def start_module(path: str, lock: int) -> Module:
     never wait.
 
     Raises:
-        Refused: The module cannot be loaded or initialized.
+        Refused: The module cannot be initialized.
     """
-    module = Module(path)
     held = _locked(lock, fcntl.LOCK_NB)
     module.initialize()
     if not module.is_softhsm():

@@ -58,6 +58,10 @@ class Stream:
             rest = rest[self._inner.write(rest) :]
         self._send()
 
+    def error_output(self) -> str:
+        """Nothing: the other side's standard error does not come with the stream."""
+        return ""
+
     def close(self) -> None:
         """Close the connection, even while another thread waits in it."""
         with contextlib.suppress(OSError):

@@ -13,14 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, NamedTuple
 
-from hsmctl.agent.ckr import Refused, ckr_name
+from hsmctl.agent.ckr import WORD, Refused, ckr_name
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_create import CURVES, ED25519
 from hsmctl.agent.operations_mechanism import prepare_mechanism
 from hsmctl.agent.operations_token import bytes_argument
-from hsmctl.agent.operations_use import functions
 
-_WORD = ctypes.c_ulong
 _ROOM = 8192
 _SAMPLES = 20_000
 """Maximum number of latencies kept; operations beyond it are still counted."""
@@ -53,15 +51,15 @@ def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -
         Refused: The token cannot create such a key.
     """
     kind, size = str(args.get("kind")), str(args.get("size"))
-    handle = _WORD()
+    handle = WORD()
     if kind in _SECRET_KEYS and size.isdecimal():
         number, use = _SECRET_KEYS[kind]
-        wanted = (*_SECRET, use, _Attribute(0x161, bytes(_WORD(int(size) // 8))))
+        wanted = (*_SECRET, use, _Attribute(0x161, bytes(WORD(int(size) // 8))))
         _generate(module, "C_GenerateKey", session, number, [wanted], handle)
     else:
         number, domain = _domain(kind, size)
         public, private = (*_SESSION_KEY, _VERIFY, *domain), (*_SECRET, _SIGN)
-        _generate(module, "C_GenerateKeyPair", session, number, [public, private], _WORD(), handle)
+        _generate(module, "C_GenerateKeyPair", session, number, [public, private], WORD(), handle)
     return {"handle": handle.value}
 
 
@@ -91,7 +89,7 @@ BENCHES: Mapping[str, TokenOperation] = {"bench-key": bench_key, "bench": bench}
 def _domain(kind: str, size: str) -> tuple[int, tuple[_Attribute, ...]]:
     """The mechanism that generates such a key pair, and the attributes that describe it."""
     if kind == "rsa" and size.isdecimal():
-        return 0x0000, (_Attribute(0x121, bytes(_WORD(int(size)))), _Attribute(0x122, b"\x01\x00\x01"))
+        return 0x0000, (_Attribute(0x121, bytes(WORD(int(size)))), _Attribute(0x122, b"\x01\x00\x01"))
     if kind == "ec" and size in CURVES:
         return 0x1040, (_Attribute(0x180, CURVES[size]),)
     if kind == "ed25519":
@@ -108,25 +106,21 @@ def _generate(
     *handles: ctypes.c_ulong,
 ) -> None:
     """Call C_GenerateKey or C_GenerateKeyPair in the conversation's own session; the keys disappear with it."""
-    arguments: list[object] = [_WORD(session.handle), (_WORD * 3)(number, 0, 0)]
+    arguments: list[object] = [WORD(session.handle), (WORD * 3)(number, 0, 0)]
     kept = []
     for template in templates:
-        packed = (_WORD * (3 * len(template)))()
+        packed = (WORD * (3 * len(template)))()
         for index, (attribute, value) in enumerate(template):
             buffer = ctypes.create_string_buffer(value, len(value))
             kept.append(buffer)
             packed[3 * index : 3 * index + 3] = [attribute, ctypes.addressof(buffer), len(value)]
-        arguments += [packed, _WORD(len(template))]
-    value = functions(module)[name](*arguments, *map(ctypes.byref, handles))
-    if value:
-        raise Refused(ckr_name(value), f"{name} failed")
+        arguments += [packed, WORD(len(template))]
+    module.call(name, *arguments, *map(ctypes.byref, handles))
 
 
 def _refuse_token_key(module: Module, session: ModuleSession, handle: int) -> None:
     on_token = ctypes.create_string_buffer(_YES, 1)
-    module.call(
-        "C_GetAttributeValue", session.handle, handle, (_WORD * 3)(_CKA_TOKEN, ctypes.addressof(on_token), 1), 1
-    )
+    module.call("C_GetAttributeValue", session.handle, handle, (WORD * 3)(_CKA_TOKEN, ctypes.addressof(on_token), 1), 1)
     if on_token.raw != _NO:
         raise Refused("CKR_KEY_FUNCTION_NOT_PERMITTED", "only session keys may be measured")
 
@@ -147,8 +141,8 @@ class _Work(NamedTuple):
 
 def _prepare_work(module: Module, session: int, key: int, how: str, args: Mapping[str, Any], data: bytes) -> _Work:
     ready = prepare_mechanism(args.get("mechanism") or {})
-    begin, do = (functions(module)[name] for name in _PAIRS[how])
-    output, length = ctypes.create_string_buffer(_ROOM), _WORD(_ROOM)
+    begin, do = (module.functions[name] for name in _PAIRS[how])
+    output, length = ctypes.create_string_buffer(_ROOM), WORD(_ROOM)
     mechanism = ready.packed()
     if ready.written is not None:
         begin = partial(_with_zero_iv, begin, ready.written)
@@ -165,7 +159,7 @@ def _with_zero_iv(begin: Callable[..., int], iv: ctypes.Array[ctypes.c_char], *a
 
 def _word(value: int) -> object:
     """A CK_ULONG converted in advance, so that ctypes does not convert it in every call."""
-    return _WORD.from_param(value)
+    return WORD.from_param(value)
 
 
 def _measure(works: list[_Work], seconds: float) -> dict[str, object]:

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import ctypes
 from collections.abc import Mapping
-from functools import partial
 from typing import Any
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_mechanism import NAMES, prepare_mechanism
 from hsmctl.agent.operations_token import find_one, objects, open_session, template
-from hsmctl.agent.operations_use import call_with_buffer, functions
 
 _CKO_DATA = 0
 """The only class whose objects can have equal fingerprints and different public values."""
@@ -68,9 +65,9 @@ def wrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
         by, key = (find_one(token, reader, args.get(name) or {}) for name in ("by", "key"))
         if not hasattr(by, "wrap_key"):
             raise Refused("CKR_KEY_FUNCTION_NOT_PERMITTED", "the key has no permission to wrap")
-        how, call = prepare_mechanism(args.get("mechanism") or {}), functions(module)["C_WrapKey"]
-        which = (_WORD(session.handle), how.packed(), _WORD(by.handle), _WORD(key.handle))
-        return {"data": call_with_buffer(partial(call, *which), 0).hex(), **how.reply_fields}
+        how = prepare_mechanism(args.get("mechanism") or {})
+        wrapped = module.direct.wrap(by.session.handle, how.packed(), by.handle, key.handle)
+        return {"data": wrapped.hex(), **how.reply_fields}
 
 
 def destroy(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -122,21 +119,17 @@ OBJECTS: Mapping[str, TokenOperation] = {"find": find, "read": read, "wrap": wra
 
 
 def _mechanism(module: Module, slot_id: int, mechanism: int) -> dict[str, Any]:
-    """A mechanism's number, name, key sizes and uses; an unknown vendor mechanism has its number as its name.
-
-    The structure must be zeroed first, because SoftHSM only adds flags to its previous content.
-    """
+    """A mechanism's number, name, key sizes and uses; an unknown vendor mechanism has its number as its name."""
     name = NAMES.get(int(mechanism)) or getattr(mechanism, "name", f"0x{mechanism:08X}").lstrip("_")
     told = {"number": int(mechanism), "name": name}
-    info = (_WORD * 3)()
-    if functions(module)["C_GetMechanismInfo"](_WORD(slot_id), _WORD(int(mechanism)), info):
+    try:
+        least, most, flags = module.direct.mechanism_info(slot_id, int(mechanism))
+    except Refused:
         return {**told, "least": None, "most": None, "uses": []}
-    least, most, flags = info
     uses = [use for use, flag in _USES.items() if flags & flag]
     return {**told, "least": least, "most": most, "uses": uses}
 
 
-_WORD = ctypes.c_ulong
 _USES = {
     "encrypt": 0x100,
     "decrypt": 0x200,

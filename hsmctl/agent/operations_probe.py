@@ -14,6 +14,7 @@ from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_create import CURVES, absent_uses, derived_defaults, generate_ed25519
 from hsmctl.agent.operations_mechanism import offers, prepare_mechanism
 from hsmctl.agent.operations_token import ckr_of, open_session
+from hsmctl.agent.operations_use import use_key
 
 if TYPE_CHECKING:
     import pkcs11
@@ -45,7 +46,7 @@ Try = tuple[str, str, Callable[[], bool]]
 def probe(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
     """The result of every attempt: `ok`, `wrong`, or the return value's name."""
     with open_session(module, session) as token:
-        return {"tried": [_tried(*attempt) for attempt in _attempts(token)]}
+        return {"tried": [_tried(*attempt) for attempt in _attempts(module, token)]}
 
 
 PROBES: Mapping[str, TokenOperation] = {"probe": probe}
@@ -63,10 +64,10 @@ def _tried(name: str, what: str, attempt: Callable[[], bool]) -> dict[str, str]:
     return {"mechanism": name, "on": what, "ended": ended}
 
 
-def _attempts(token: pkcs11.Session) -> Iterator[Try]:
-    yield from _with_aes(token)
+def _attempts(module: Module, token: pkcs11.Session) -> Iterator[Try]:
+    yield from _with_aes(module, token)
     yield from _with_hmac(token)
-    yield from _with_rsa(token)
+    yield from _with_rsa(module, token)
     for curve in CURVES:
         yield from _with_curve(token, curve)
     yield from _with_ed25519(token)
@@ -88,7 +89,7 @@ def _made(make: Callable[[], Any]) -> tuple[Any, Callable[[], bool]]:
     return made, lambda: True
 
 
-def _with_aes(token: pkcs11.Session) -> Iterator[Try]:
+def _with_aes(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import Attribute, KeyType, MechanismFlag
 
     uses = MechanismFlag.ENCRYPT | MechanismFlag.DECRYPT | MechanismFlag.SIGN | MechanismFlag.VERIFY
@@ -99,11 +100,11 @@ def _with_aes(token: pkcs11.Session) -> Iterator[Try]:
     if key is None:
         return
     for mechanism in _SYMMETRIC:
-        yield str(mechanism["name"]), "AES-256", partial(_decrypts, key, mechanism)
+        yield str(mechanism["name"]), "AES-256", partial(_decrypts, module, key, mechanism)
     yield "AES_CMAC", "AES-256", lambda: _signs(key, key, {"name": "AES_CMAC"})
     # CloudHSM lists the standard key wraps and refuses them; hsmctl uses its own there.
     for name in _OWN_WRAPS if offers(token, _OWN_WRAPS[-1]) else ("AES_KEY_WRAP", "AES_KEY_WRAP_PAD", *_OWN_WRAPS):
-        yield name, "AES-256", partial(_wraps, key, name)
+        yield name, "AES-256", partial(_wraps, module, key, name)
 
 
 def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
@@ -117,7 +118,7 @@ def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
         yield name, "512 bits", partial(_signs, key, key, {"name": name})
 
 
-def _with_rsa(token: pkcs11.Session) -> Iterator[Try]:
+def _with_rsa(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import KeyType
 
     pair, attempt = _made(lambda: token.generate_keypair(KeyType.RSA, 2048))
@@ -128,7 +129,7 @@ def _with_rsa(token: pkcs11.Session) -> Iterator[Try]:
     for mechanism in _RSA:
         yield str(mechanism["name"]), "RSA-2048", partial(_signs, private, public, mechanism)
     for mechanism in _OAEP:
-        yield "RSA_PKCS_OAEP", f"RSA-2048 {mechanism['hash']}", partial(_decrypts, public, mechanism, private)
+        yield "RSA_PKCS_OAEP", f"RSA-2048 {mechanism['hash']}", partial(_decrypts, module, public, mechanism, private)
 
 
 def _with_curve(token: pkcs11.Session, curve: str) -> Iterator[Try]:
@@ -158,15 +159,16 @@ def _with_ed25519(token: pkcs11.Session) -> Iterator[Try]:
     )
 
 
-def _decrypts(key: Any, mechanism: Mapping[str, Any], other: Any = None) -> bool:  # noqa: ANN401 - python-pkcs11's keys
+def _decrypts(module: Module, key: Any, mechanism: Mapping[str, Any], other: Any = None) -> bool:  # noqa: ANN401 - python-pkcs11's keys
     prepared = prepare_mechanism(mechanism)
-    hidden = key.encrypt(_DATA, **prepared.arguments)
+    hidden = use_key(module, key, "encrypt", prepared, _DATA)
     with_iv = prepare_mechanism({**mechanism, **prepared.reply_fields})  # CloudHSM generates the IV of GCM
     return bool((other or key).decrypt(hidden, **with_iv.arguments) == _DATA)
 
 
-def _wraps(key: Any, name: str) -> bool:  # noqa: ANN401 - python-pkcs11's key
-    return len(key.wrap_key(key, **prepare_mechanism({"name": name}).arguments)) > 0
+def _wraps(module: Module, key: Any, name: str) -> bool:  # noqa: ANN401 - python-pkcs11's key
+    how = prepare_mechanism({"name": name})
+    return bool(module.direct.wrap(key.session.handle, how.packed(), key.handle, key.handle))
 
 
 def _signs(key: Any, public: Any, mechanism: Mapping[str, Any]) -> bool:  # noqa: ANN401 - python-pkcs11's keys

@@ -1,21 +1,22 @@
 """python-pkcs11 on a module that the process has already initialized: sessions, templates, and finding one object.
 
-This file works around four problems of python-pkcs11. Its C_Initialize requests no locks, so it is never called.
-Closing a session that was opened with a PIN logs out the whole token, so sessions are opened without one. It expects
-labels to be UTF-8, so labels are handled as bytes. A search that is not finished blocks the next, so every search is
-read to the end.
+This file works around five problems of python-pkcs11. Its C_Initialize requests no locks, so it is never called. It
+asks for a function list of its own, which behind p11-kit is another connection without a login, so it is given the
+module's. Closing a session that was opened with a PIN logs out the whole token, so sessions are opened without one. It
+expects labels to be UTF-8, so labels are handled as bytes. A search that is not finished blocks the next, so every
+search is read to the end.
 """
 
 from __future__ import annotations
 
-import re
+import ctypes
 import struct
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
-from hsmctl.agent.ckr import Refused, ckr_name
+from hsmctl.agent.ckr import NOT_LOADED, RETURN_VALUES, Refused, ckr_name
 from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA, ObjectReader
 
@@ -53,6 +54,21 @@ _BYTES = (
 )
 """Attributes whose values are bytes, sent as hex. Labels are included, although python-pkcs11 treats them as text."""
 
+_REGULAR = {name.replace("_", ""): name for name in RETURN_VALUES}
+"""Return values by the name of python-pkcs11's exception, in upper case."""
+_IRREGULAR = {
+    "AnotherUserAlreadyLoggedIn": "USER_ANOTHER_ALREADY_LOGGED_IN",
+    "FunctionCancelled": "FUNCTION_CANCELED",
+    "TokenNotRecognised": "TOKEN_NOT_RECOGNIZED",
+    "Buffer was too small": "BUFFER_TOO_SMALL",
+    "Initialisation error (already initialized)": "CRYPTOKI_ALREADY_INITIALIZED",
+    "Initialisation error (not initialized)": "CRYPTOKI_NOT_INITIALIZED",
+    "Parallel not supported": "SESSION_PARALLEL_NOT_SUPPORTED",
+    "User type invalid": "USER_TYPE_INVALID",
+}
+"""Return values whose exception has another name, or only a message."""
+_UNMAPPED = "Unmapped error code "
+
 
 @contextmanager
 def open_session(module: Module, session: ModuleSession) -> Iterator[pkcs11.Session]:
@@ -61,7 +77,7 @@ def open_session(module: Module, session: ModuleSession) -> Iterator[pkcs11.Sess
 
     learn_key_types()
     try:
-        slot = next(slot for slot in _loaded_library(module.path).get_slots() if slot.slot_id == session.slot_id)
+        slot = next(slot for slot in _attached(module).get_slots() if slot.slot_id == session.slot_id)
         with slot.get_token().open(rw=True, attribute_mapper=_mapper()) as ready:
             yield ready
     except StopIteration:
@@ -132,13 +148,12 @@ def bytes_argument(args: Mapping[str, Any], name: str) -> bytes:
 
 
 def ckr_of(error: pkcs11.PKCS11Error) -> str:
-    """The return value's name, from python-pkcs11's exception name or from the number in its message."""
-    number = re.search(r"0x[0-9a-f]+", str(error))
-    if number:
-        return ckr_name(int(number[0], 16))
-    if "Buffer was too small" in str(error):
-        return "CKR_BUFFER_TOO_SMALL"
-    return "CKR_" + re.sub(r"(?<=[a-z])(?=[A-Z])", "_", type(error).__name__).upper()
+    """The name of the return value for which python-pkcs11 raised this error."""
+    text, kind = str(error), type(error).__name__
+    if text.startswith(_UNMAPPED):
+        return ckr_name(int(text.removeprefix(_UNMAPPED), 16))
+    name = _IRREGULAR.get(kind) or _IRREGULAR.get(text.partition(".")[0]) or _REGULAR.get(kind.upper())
+    return f"CKR_{name or 'GENERAL_ERROR'}"
 
 
 def _value(name: str, value: object) -> object:
@@ -168,34 +183,34 @@ def learn_key_types() -> None:
 
 @cache
 def _mapper() -> AttributeMapper:
-    """python-pkcs11's attribute conversion, changed so that labels are bytes or an empty text."""
+    """python-pkcs11's attribute conversion, with labels as bytes, and classes and key types as numbers."""
     from pkcs11 import Attribute
     from pkcs11.attributes import AttributeMapper
 
     mapper = AttributeMapper()
     for name in _BYTES:
         mapper.register_handler(Attribute[name], lambda value: value.encode() if value == "" else bytes(value), bytes)
-    mapper.register_handler(CLOUDHSM_PARAMETER_SET, struct.Struct("L").pack, bytes)
+    for attribute in (Attribute.CLASS, Attribute.KEY_TYPE, CLOUDHSM_PARAMETER_SET):
+        mapper.register_handler(attribute, struct.Struct("L").pack, lambda value: struct.unpack("L", value)[0])
     return mapper
 
 
 @cache
-def _loaded_library(path: str) -> lib:
-    """The library that this process has loaded and initialized, as a python-pkcs11 object."""
-    from pkcs11 import PKCS11Error
+def _attached(module: Module) -> lib:
+    """The initialized module as a python-pkcs11 object that calls the same function list.
+
+    python-pkcs11 has no argument for the list, so it is written into the object's first field.
+
+    Raises:
+        Refused: This version of python-pkcs11 has other fields.
+    """
     from pkcs11._pkcs11 import lib
 
-    class Attached(lib):
-        """A library whose C_Initialize was already called, with locks."""
-
-        def initialize(self) -> None:
-            """Do nothing: the module is already initialized."""
-
-    try:
-        return Attached(path)
-    except PKCS11Error as error:
-        # p11-kit-proxy creates a new module for each C_GetFunctionList. Its tokens are the same and already logged in,
-        # and p11-kit uses its own locks.
-        if "not initialized" not in str(error):
-            raise
-        return lib(path)
+    library = lib.__new__(lib, module.path)  # type: ignore[call-arg]  # loads it, without C_Initialize
+    field = ctypes.c_void_p.from_address(id(library) + object.__basicsize__)
+    ours = ctypes.cast(module.table, ctypes.c_void_p)
+    if field.value != ours.value:
+        if lib.__mro__[1].__basicsize__ != object.__basicsize__ + 3 * ctypes.sizeof(field):
+            raise Refused(NOT_LOADED, f"this version of python-pkcs11 cannot use {module.path}")
+        field.value = ours.value
+    return library

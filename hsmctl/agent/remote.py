@@ -12,7 +12,7 @@ import signal
 from collections.abc import Mapping
 from typing import Any
 
-from hsmctl.agent.ckr import Refused
+from hsmctl.agent.ckr import NOT_LOADED, Refused
 from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import ReadExactly
 from hsmctl.agent.inventory import Module
@@ -32,7 +32,7 @@ module.main(header, stdin.read)
 
 
 def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
-    """Answer requests until standard input ends; `header` has `module`, `environment`, `version` and `seconds`.
+    """Answer requests until standard input ends; `header` describes the module and gives `version` and `seconds`.
 
     If the module hangs, the process ends after `seconds` in any case.
     """
@@ -43,16 +43,16 @@ def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
     def converse(module: Module) -> Conversation:
         return Conversation(module, version=header["version"], listings=LISTINGS)
 
-    answer_requests(read_exactly, reserve_output(), lambda: _start(header["module"]), converse)
+    answer_requests(read_exactly, reserve_output(), lambda: _start(header["module"], header["parameters"]), converse)
 
 
-def _start(path: str) -> Module:
+def _start(path: str, parameters: str) -> Module:
     """Load and initialize the module. The library's own file serves as the lock, because nothing is written here.
 
     Raises:
         Refused: The module cannot be loaded or initialized.
     """
     try:
-        return start_module(path, os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+        return start_module(Module(path, parameters), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
     except OSError as error:
-        raise Refused("", f"cannot load {path}: {error}") from error
+        raise Refused(NOT_LOADED, f"cannot load {path}: {error}") from error

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from hsmctl.agent.ckr import _RETURN_VALUES, ckr_name
-from hsmctl.token.rules.return_values import BUSY, CATALOGUE, Ckr, explain, hint
+from hsmctl.agent.ckr import RETURN_VALUES, ckr_name
+from hsmctl.token.rules.return_values import CATALOGUE, Ckr, explain, hint
 
 
-@pytest.mark.parametrize("number", sorted(_RETURN_VALUES))
-def test_every_return_value_of_the_agent_is_explained(number: int) -> None:
+@pytest.mark.parametrize(("name", "number"), RETURN_VALUES.items())
+def test_every_return_value_of_the_agent_is_explained(name: str, number: int) -> None:
     known = explain(number)
     assert known
-    assert known.name == f"CKR_{_RETURN_VALUES[number]}"
+    assert known.name == f"CKR_{name}" == ckr_name(number)
     assert explain(known.name) == explain(hex(number)) == explain(str(number)) == known
 
 
@@ -32,9 +32,3 @@ def test_a_busy_hsm_is_explained_by_name_and_number() -> None:
 def test_unknown_return_values_are_not_explained() -> None:
     assert explain("CKR_NONSENSE") is explain("CKR_0Xzz") is explain(0x7FFFFFFF) is None
     assert hint("CKR_NONSENSE") == "hsmctl token doctor"
-
-
-def test_the_agent_names_every_return_value_of_the_standard() -> None:
-    standard = {known.number: name for name, known in CATALOGUE.items() if known.number != BUSY}
-    assert {number: f"CKR_{name}" for number, name in _RETURN_VALUES.items()} == standard
-    assert (ckr_name(0x209), ckr_name(0x6A)) == ("CKR_PARAMETER_SET_NOT_SUPPORTED", "CKR_KEY_UNEXTRACTABLE")

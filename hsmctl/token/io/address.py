@@ -18,6 +18,8 @@ class ModuleAddress:
     """`label`, `serial` or `slot`; empty if the library has only one token."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Environment variables that configure the library, such as SOFTHSM2_CONF."""
+    parameters: str = ""
+    """The text that the library gets in C_Initialize."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +46,8 @@ _TOKEN_ATTRIBUTES: Mapping[str, str] = {"token": "label", "serial": "serial", "s
 def parse_address(address: str) -> TokenAddress:
     """Parse `module:PATH?token=LABEL`, `ssh:HOST:PATH?token=LABEL` (the same on a client host), or `tls:HOST:PORT`.
 
-    `serial=` or `slot=` can replace `token=`; `env=NAME=VALUE` sets an environment variable and can be repeated.
-    Values are percent-encoded as in RFC 7512.
+    `serial=` or `slot=` can replace `token=`; `env=NAME=VALUE` sets an environment variable and can be repeated;
+    `init=` gives the parameters of C_Initialize. Values are percent-encoded as in RFC 7512.
 
     Raises:
         UsageError: The address has another form.
@@ -72,11 +74,14 @@ def _module(text: str) -> ModuleAddress:
     path, _, query = text.partition("?")
     token: dict[str, str | int] = {}
     environment: dict[str, str] = {}
+    parameters = ""
     for pair in filter(None, query.split("&")):
         name, _, value = pair.partition("=")
         if name == "env":
             variable, _, content = unquote(value).partition("=")
             environment[variable] = content
+        elif name == "init":
+            parameters = unquote(value)
         else:
             token[_TOKEN_ATTRIBUTES[name]] = int(value) if name == "slot" else unquote(value)
-    return ModuleAddress(unquote(path), token, environment)
+    return ModuleAddress(unquote(path), token, environment, parameters)

@@ -21,6 +21,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Protocol
 
+from hsmctl.agent.frame import PARAMETERS
 from hsmctl.agent.nested_tls import connect
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import read_certificates
@@ -41,6 +42,10 @@ class Channel(Protocol):
 
     def write(self, data: bytes) -> None:
         """Send all of the data."""
+        ...
+
+    def error_output(self) -> str:
+        """What the library wrote to standard error since the last call."""
         ...
 
     def close(self) -> None:
@@ -95,7 +100,7 @@ def open_module(
     address: ModuleAddress, locks: Path, deadline: float, command: tuple[str, ...] = AGENT, grace: float = 2.0
 ) -> Channel:
     """Open a channel to a new child process that holds the module."""
-    environment = {**os.environ, **address.environment}
+    environment = {**os.environ, **address.environment, PARAMETERS: address.parameters}
     lock = private_folder(locks) / f"{_digest(address.path, environment)}.lock"
     return _Child((*command, address.path, str(lock)), environment, deadline, grace)
 
@@ -135,6 +140,7 @@ class _Child:
                 process_group=0,
             )
         self._open = True
+        self._reported = 0
         _RUNNING.add(self)
 
     def read_exactly(self, count: int) -> bytes:
@@ -155,6 +161,11 @@ class _Child:
         """Send all of the data."""
         self._set_timeout()
         self._socket.sendall(data)
+
+    def error_output(self) -> str:
+        """The end of what the process wrote to standard error since the last call."""
+        before, self._reported = self._reported, os.fstat(self._complaints.fileno()).st_size
+        return self._written_since(before)
 
     def close(self) -> None:
         """Close the channel and reap the process in the background: its current call may take long or never return."""
@@ -193,5 +204,10 @@ class _Child:
 
     def _last_error_line(self) -> str:
         """The last line that the process wrote to standard error."""
-        said = os.pread(self._complaints.fileno(), 64 * 1024, 0).decode(errors="backslashreplace")
-        return said.strip().rpartition("\n")[2]
+        return self._written_since(0).rpartition("\n")[2]
+
+    def _written_since(self, offset: int) -> str:
+        file, most = self._complaints.fileno(), 64 * 1024
+        return (
+            os.pread(file, most, max(offset, os.fstat(file).st_size - most)).decode(errors="backslashreplace").strip()
+        )

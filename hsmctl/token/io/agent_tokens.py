@@ -6,6 +6,7 @@ never repeated: five wrong ones lock the user, which may be the one the applicat
 
 from __future__ import annotations
 
+import logging
 import ssl
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -17,7 +18,7 @@ from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret, redact
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
 from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
@@ -25,11 +26,12 @@ from hsmctl.token.login import Login
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
-from hsmctl.token.rules.token_errors import Library, library_of, token_error
+from hsmctl.token.rules.token_errors import Library, library_lines, library_of, token_error
 
 if TYPE_CHECKING:
     from hsmctl.token.io.remote_agent import Hosts
 
+_logger = logging.getLogger(__name__)
 LoginGate = Callable[[Replica, Login, float], AbstractContextManager[None]]
 """A context around each login: it may delay or refuse the login, and sees its outcome. The number is the deadline."""
 
@@ -267,12 +269,20 @@ class Token:
                 case None:
                     raise ConnectionResetError("the other side closed the connection")
                 case {"error": {"ckr": str(ckr), "what": str(what)}}:
-                    raise token_error(self._replica, self._user, ckr, what)
+                    raise token_error(self._replica, self._user, ckr, what, self._library_output())
                 case {"id": self._asked, "ok": dict(answer)}:
                     more = bool(reply.get("more"))
+                    self._library_output()
                     yield answer
                 case _:
                     raise Malformed("a reply to another request")
+
+    def _library_output(self) -> list[str]:
+        """The lines that the library wrote since the last reply; they are logged too."""
+        lines = library_lines(redact(self._channel.error_output()))
+        for line in lines:
+            _logger.debug("the library of %s says: %s", self._name, line)
+        return lines
 
 
 _HINT = "hsmctl doctor"

@@ -77,6 +77,7 @@ class RemoteChannel:
         self._process = process
         self._deadline = deadline
         self._arrived = bytearray()
+        self._reported = ""
 
     def read_exactly(self, count: int) -> bytes:
         """The next `count` bytes, never fewer."""
@@ -90,6 +91,11 @@ class RemoteChannel:
         found = bytes(self._arrived[:count])
         del self._arrived[:count]
         return found
+
+    def error_output(self) -> str:
+        """The last line on standard error, if it is new."""
+        before, self._reported = self._reported, self._process.complaint()
+        return self._reported if self._reported != before else ""
 
     def write(self, data: bytes) -> None:
         """Send all of the data."""
@@ -111,6 +117,7 @@ def _header_and_sources(address: RemoteAddress, deadline: float) -> bytes:
         "sources": [(name, len(source)) for name, source in sources],
         "module": address.module.path,
         "environment": dict(address.module.environment),
+        "parameters": address.module.parameters,
         "version": __version__,
         "seconds": max(0.0, deadline - time.monotonic()) + _AFTERWARDS,
     }

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from enum import Enum, auto
 
+from hsmctl.agent.ckr import NOT_LOADED
 from hsmctl.base.errors import Denied, DeviceError, HsmctlError, PinRefused, Unreachable
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import explain
@@ -38,9 +40,13 @@ _ELSEWHERE = {
 }
 """The next step on other tokens than CloudHSM."""
 _ABOUT_CLOUDHSM = re.compile(r"cloudhsm|\bHSM|AWS|user guide|read/write|hsmctl (hsm|net|cluster|quorum|user|sync)")
+_HEX_DUMP = re.compile(r"(?:[0-9A-Fa-f]{2}[ :]?){9,}|(?:[^ ] ){8,}")
+"""Bytes in hex, or as single characters with spaces between them."""
+_LINES, _LONGEST_LINE = 3, 200
+"""How much of a library's error output an error shows."""
 _DIAGNOSIS = {
     Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
-    Library.OTHER: "see the log of the token's library; hsmctl token doctor",
+    Library.OTHER: "-vv shows all that the library prints; hsmctl token doctor tests its mechanisms",
 }
 
 
@@ -52,17 +58,25 @@ def library_of(replica: Replica) -> Library:
     return Library.SOFTHSM if "softhsm" in file else Library.OTHER
 
 
-def token_error(replica: Replica, user: str, ckr: str, what: str) -> HsmctlError:
-    """The error for an agent's reply; `ckr` is empty if the library was not called."""
-    if not ckr:
-        hint = "check the token's module: hsmctl config check" if what.startswith("cannot load") else "hsmctl doctor"
-        return Unreachable(f"no answer from {replica.name}", what, hint)
+def library_lines(output: str) -> list[str]:
+    """The lines of a library's error output without hex dumps, in which a tracing library prints PINs and keys."""
+    hidden = _HEX_DUMP.sub("… ", output)
+    lines = (" ".join("".join(c if c.isprintable() else " " for c in line).split()) for line in hidden.splitlines())
+    return list(dict.fromkeys(line[:_LONGEST_LINE] for line in lines if line))
+
+
+def token_error(replica: Replica, user: str, ckr: str, what: str, said: Sequence[str] = ()) -> HsmctlError:
+    """The error for an agent's reply; `ckr` is empty if the library was not called, `said` is its error output."""
+    words = f"; its library says: {'; '.join(said[-_LINES:])}" if said else ""
+    if ckr in ("", NOT_LOADED):
+        hint = "check the token's module: hsmctl config check" if ckr else "hsmctl doctor"
+        return Unreachable(f"no answer from {replica.name}", what + words, hint)
     if "_PIN_" in ckr:
         return _login_error(replica, user, ckr)
     known = explain(ckr)
     name = known.name if known else ckr
     hint = _next_step(replica, name, known.next_step if known else "hsmctl token doctor")
-    return DeviceError(f"{replica.name} refused", f"{what}: {name}", hint, ckr=name)
+    return DeviceError(f"{replica.name} refused", f"{what}: {name}{words}", hint, ckr=name)
 
 
 def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
