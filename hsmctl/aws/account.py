@@ -9,10 +9,16 @@ from typing import Any, TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.aws.session import Aws, Caller
+from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each as in_parallel
 from hsmctl.base.settings import Context
+from hsmctl.base.text_format import some
 
 T = TypeVar("T")
+_REGION_SECONDS = 30.0
+"""Time limit for asking all other regions."""
 
 
 class Account:
@@ -60,6 +66,27 @@ class Account:
         if not found:
             raise Conflict(f"{cluster_id} not found", f"no such cluster in {self.region}", "hsmctl cluster list")
         return found[0]
+
+    def anywhere(self, cluster_id: str) -> Cluster:
+        """The cluster with this id, in this region or in another one, where clones often are."""
+        if found := self.described([cluster_id]):
+            return found[0]
+        return self.once(("elsewhere", cluster_id), lambda: self._elsewhere(cluster_id))
+
+    def _elsewhere(self, cluster_id: str) -> Cluster:
+        clock, unread = SystemClock(), []
+        for region, outcome in in_parallel(
+            [name for name in self._aws.regions() if name != self.region],
+            lambda name: self._aws.plane_in(name, 2).clusters([cluster_id]),
+            clock=clock,
+            deadline=clock.monotonic() + _REGION_SECONDS,
+        ):
+            if isinstance(outcome, Failed):
+                unread.append(region)
+            elif outcome.value:
+                return outcome.value[0]
+        why = "no region has such a cluster" + (f"; could not read {some(sorted(unread))}" if unread else "")
+        raise Conflict(f"{cluster_id} not found", why, "hsmctl cluster list --regions all")
 
     def only(self, cluster_id: str | None) -> Cluster:
         """The cluster with this id, or the only cluster if no id is given."""

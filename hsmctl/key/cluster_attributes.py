@@ -24,6 +24,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
+from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.pkcs11_uri import uri_of
@@ -66,7 +67,9 @@ class KeyAttributes(Service):
         with self._session(replica) as (_, session):
             for name, value in wanted.items():
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
-            now = [each for each in _reported(session, identity_after(identity, wanted)) if each.reference == reference]
+            now = [
+                each for each in reported_keys(session, identity_after(identity, wanted)) if each.reference == reference
+            ]
             if not now or now[0].differing:
                 what = f"{', '.join(now[0].differing) if now else identity} of {reference}"
                 raise Partial(what, "not every HSM has the new value", "hsmctl sync check --via login")
@@ -106,7 +109,7 @@ def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
         Conflict: cloudhsm-cli lists none, or several.
     """
     key = key_of_inputs(step.inputs)
-    found = _reported(session, key.identity)
+    found = reported_keys(session, key.identity)
     fitting = [each for each in found if _has_fingerprint(each, key.material)] if len(found) > 1 else found
     if len(fitting) == 1 or (fitting and "label" in attributes_of_inputs(step.inputs)):
         return fitting[0]
@@ -123,18 +126,6 @@ def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
     names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
     parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
     return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest() == material.digest
-
-
-def _reported(session: CliSession, identity: Identity) -> list[ReportedKey]:
-    """The keys with this class, id and label."""
-    wanted = {"class": identity.object_class.value}
-    if identity.key_id:
-        wanted["id"] = f"0x{identity.key_id.hex()}"
-    else:
-        wanted["label"] = _cli_value("label", identity.label)
-    keys, _ = session.keys(wanted)
-    named = (key for key in keys if key.label.encode(errors="surrogateescape") == identity.label)
-    return [key for key in named if identity.key_id or not from_hex(str(key.attributes.get("id", "")))]
 
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:

@@ -10,6 +10,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.connection import Service
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.refusals import generate_or_explain
+from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
@@ -37,6 +38,13 @@ class CreatedKeys:
     """Replicas that did not list them in time, or could not be read."""
     fingerprints: Mapping[tuple[Identity, Material | None], str] = field(default_factory=dict)
     """The `x-fingerprint` of URIs (`fingerprints_for_uris`)."""
+    coverage: Coverage | None = None
+    """What is known about the HSMs of a cluster that is seen as one token."""
+
+    @property
+    def late(self) -> bool:
+        """Whether an HSM or token is known not to have listed them in time."""
+        return bool(self.missing_on) or (self.coverage is not None and self.coverage.everywhere is False)
 
     def fingerprint(self, key: Key) -> str:
         """What the URI of this key needs."""
@@ -134,6 +142,7 @@ class Keys(Service):
                     seen_on=tuple(name for name in names if name in seen),
                     missing_on=tuple(name for name in names if name not in seen),
                     fingerprints=fingerprints_for_uris(listed),
+                    coverage=self.use(KeyCoverage).wait(replicas, [key.identity for key in keys], deadline),
                 )
             self.clock.sleep(0.2)
 

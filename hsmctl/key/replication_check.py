@@ -30,6 +30,8 @@ class _CheckInputs(Inputs):
     """Each is class:id:label, with id and label in hex."""
     to: str
     to_cluster: str
+    needed_for: str | None = None
+    """The next change, if it must not happen without evidence that every HSM has the keys."""
 
     @property
     def identities(self) -> list[Identity]:
@@ -37,13 +39,15 @@ class _CheckInputs(Inputs):
         return [Identity(ObjectClass(kind), bytes.fromhex(own), bytes.fromhex(label)) for kind, own, label in parts]
 
 
-def replication_check(keys: Sequence[Key], target: Replica, cluster_id: str | None) -> tuple[Step, ...]:
+def replication_check(
+    keys: Sequence[Key], target: Replica, cluster_id: str | None, needed_for: str | None = None
+) -> tuple[Step, ...]:
     """The step for keys that were created on `target`; none if that is not part of a cluster."""
     if cluster_id is None:
         return ()
     identities = (key.identity for key in keys)
     names = tuple(f"{each.object_class.value}:{each.key_id.hex()}:{each.label.hex()}" for each in identities)
-    inputs = _CheckInputs(keys=names, to=target.name, to_cluster=cluster_id)
+    inputs = _CheckInputs(keys=names, to=target.name, to_cluster=cluster_id, needed_for=needed_for)
     says = f"check that every HSM of {cluster_id} lists {'the key' if len(keys) == 1 else 'the keys'}"
     return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs.stored()),)
 
@@ -61,7 +65,7 @@ class ReplicationCheck(Service):
 
         Raises:
             Conflict: The HSM that the keys were copied to does not list them.
-            Partial: Another HSM does not list them in time, or cannot be read.
+            Partial: Another HSM does not list them in time, or cannot be read, or evidence that is needed is missing.
         """
         inputs, service = _CheckInputs.of(step.inputs), self.use(Keys)
         cluster_id = inputs.to_cluster
@@ -76,7 +80,13 @@ class ReplicationCheck(Service):
             why = f"seen on {', '.join(seen.seen_on) or 'none'}, not in time on {', '.join(seen.missing_on)}"
             raise Partial(what, why, f"hsmctl sync check {cluster_id}")
         # Being listed is a report by the HSM, not a proof.
-        return {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}
+        results, coverage = {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}, seen.coverage
+        if coverage is None:
+            return results
+        if seen.late or (inputs.needed_for and not coverage.everywhere):
+            what = f"cannot {inputs.needed_for} yet" if inputs.needed_for else f"new keys of {cluster_id}"
+            raise Partial(what, coverage.says, coverage.fix)
+        return {**results, "coverage": coverage.says}
 
 
 def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], where: Replica) -> tuple[Key, ...]:

@@ -14,6 +14,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
+from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.replica import Inventory, Replica
@@ -25,6 +26,7 @@ LABEL = "hsmctl-canary-"
 CLEANUP_SECONDS = 30.0
 """Time limit for destroying a test key on all replicas."""
 _LOOK_SECONDS = 0.2
+_SEEN_BY_ALL = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)
 _MADE, _GONE = "canary-intended", "canary-gone"
 
 
@@ -35,8 +37,15 @@ class Canary:
     label: str
     made_on: str
     seconds: float | None
-    """Until every replica listed it; None if that did not happen in time."""
+    """Until every HSM or token had it; None if that did not happen in time, or is unknown."""
     missing_on: tuple[str, ...]
+    coverage: Coverage | None = None
+    """For a cluster that PKCS#11 shows as one token: whether every HSM had it."""
+
+    @property
+    def late(self) -> bool:
+        """Whether an HSM or token did not have it in time."""
+        return bool(self.missing_on) or (self.coverage is not None and self.coverage.everywhere is False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +57,8 @@ class CanaryRun:
     """Labels of test keys from earlier runs that were destroyed now."""
     left: tuple[str, ...]
     """Labels of test keys that could not be destroyed; the next run tries again."""
+    joining: tuple[str, ...]
+    """HSMs that are still being created, and were not checked."""
 
 
 class Canaries(Service):
@@ -72,15 +83,17 @@ class Canaries(Service):
         makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]
         canaries = tuple([self._test_key(maker, ready, seconds) for maker in makers])
         left = tuple(name.label.decode() for name in self._leftovers(ready))
-        return CanaryRun(canaries=canaries, cleared=cleared, left=left)
+        joining = tuple(replica.name for replica in replicas if replica.absent)
+        return CanaryRun(canaries=canaries, cleared=cleared, left=left, joining=joining)
 
     def _check_user(self, replica: Replica) -> None:
-        """Refuse a user who has other keys, because a mistake could destroy them."""
+        """Refuse a user who has other keys, because a mistake could destroy them. Every user sees all public keys."""
         if self.connection.in_lab:
             return
         with self.connection.tokens.open(replica, self.connection.login(replica), self.clock.monotonic() + 30) as token:
             inventory = token.inventory()
-        others = sum(not key.identity.label.startswith(LABEL.encode()) for key in inventory.keys)
+        own = (key.identity for key in inventory.keys if key.identity.object_class not in _SEEN_BY_ALL)
+        others = sum(not identity.label.startswith(LABEL.encode()) for identity in own)
         if others:
             raise Denied(
                 f"no test key created as {inventory.user}",
@@ -99,10 +112,13 @@ class Canaries(Service):
             with self.connection.tokens.open(maker, login, began + seconds) as token:
                 token.generate(spec)
             missing = self._missing(name, replicas, began + seconds)
-            took = None if missing else self.clock.monotonic() - began
+            coverage = None if missing else self.use(KeyCoverage).wait(replicas, [name], began + seconds)
+            took = None if missing or (coverage and not coverage.everywhere) else self.clock.monotonic() - began
         finally:
             self._destroy(name, replicas)
-        return Canary(label=name.label.decode(), made_on=maker.name, seconds=took, missing_on=missing)
+        return Canary(
+            label=name.label.decode(), made_on=maker.name, seconds=took, missing_on=missing, coverage=coverage
+        )
 
     def _missing(self, name: Identity, replicas: Sequence[Replica], deadline: float) -> tuple[str, ...]:
         """Wait until every replica lists the key. At the deadline, return the replicas that lack it."""

@@ -26,6 +26,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import Key, KeyKind
 from hsmctl.token.rules.key_name import KeyName
@@ -52,6 +53,8 @@ class KeyDerived:
     seen_on: tuple[str, ...] = ()
     missing_on: tuple[str, ...] = ()
     """HSMs of the cluster that did not list the key in time, or could not be read."""
+    coverage: Coverage | None = None
+    """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,8 +173,9 @@ def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism,
         made=key_row(made, fingerprint=seen.fingerprint(made)),
         seen_on=seen.seen_on,
         missing_on=seen.missing_on,
+        coverage=seen.coverage,
     )
-    return session.show(DERIVED, shown, code=ExitCode.PARTIAL if seen.missing_on else ExitCode.OK)
+    return session.show(DERIVED, shown, code=ExitCode.PARTIAL if seen.late else ExitCode.OK)
 
 
 def _whole_bytes(bits: int) -> int:
@@ -190,6 +194,8 @@ def _derived_lines(derived: KeyDerived, page: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} seen on {', '.join(derived.seen_on)}; {derived.algorithm} with {derived.key}"
     if derived.missing_on:
         yield f"{Mark.BAD.glyph} not seen in time on {', '.join(derived.missing_on)}"
+    if derived.coverage:
+        yield derived.coverage.line
 
 
 DERIVED: View[KeyDerived] = View(

@@ -19,6 +19,7 @@ from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
 from hsmctl.key.keys import CreatedKeys, Keys
+from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
 from hsmctl.token.rules.key_purpose import (
     Purpose,
@@ -39,6 +40,8 @@ class KeyMade:
     seen_on: tuple[str, ...]
     missing_on: tuple[str, ...]
     """Replicas that did not list them in time, or could not be read."""
+    coverage: Coverage | None
+    """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
 
 
 @verb(
@@ -104,7 +107,7 @@ def generate_key(
     made = session.connection.use(Keys).generate(
         replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
     )
-    code = ExitCode.PARTIAL if made.missing_on else ExitCode.OK
+    code = ExitCode.PARTIAL if made.late else ExitCode.OK
     return session.show(
         MADE,
         created_document(made),
@@ -153,14 +156,15 @@ def created_document(made: CreatedKeys) -> KeyMade:
         made_on=made.made_on,
         seen_on=made.seen_on,
         missing_on=made.missing_on,
+        coverage=made.coverage,
     )
 
 
 def created_lines(made: KeyMade, page: Page) -> list[str]:
     """New objects as text."""
-    everywhere = f"{Mark.REPORTED.glyph} seen on {counted(len(made.seen_on), 'replica')}: {', '.join(made.seen_on)}"
+    seen = f"{Mark.REPORTED.glyph} seen on {counted(len(made.seen_on), 'replica')}: {', '.join(made.seen_on)}"
     nowhere = [f"{Mark.BAD.glyph} not seen in time on {', '.join(made.missing_on)}"] if made.missing_on else []
-    return [*key_table(made.keys, page), "", everywhere, *nowhere]
+    return [*key_table(made.keys, page), "", seen, *nowhere, *([made.coverage.line] if made.coverage else [])]
 
 
 MADE: View[KeyMade] = View(

@@ -26,6 +26,7 @@ from hsmctl.key.import_export import KeyMove
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
@@ -51,6 +52,8 @@ class ImportedKey:
     seen_on: tuple[str, ...]
     missing_on: tuple[str, ...]
     """HSMs of the cluster that did not list it in time, or could not be read."""
+    coverage: Coverage | None
+    """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
 
 
 def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -185,8 +188,10 @@ def show_imported(
     """Check that every HSM of the cluster lists an imported key, and show the key."""
     seen = session.connection.use(Keys).seen((key,), choice.whole_cluster(), seconds=choice.seconds)
     row = key_row(key, fingerprint=seen.fingerprint(key))
-    shown = ImportedKey(key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on)
-    code = ExitCode.PARTIAL if seen.missing_on else ExitCode.OK
+    shown = ImportedKey(
+        key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on, coverage=seen.coverage
+    )
+    code = ExitCode.PARTIAL if seen.late else ExitCode.OK
     asked = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable) if wanted else {}
     return session.show(view, shown, warnings=tuple(attribute_warnings(asked, [key])), code=code)
 
@@ -211,7 +216,7 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
 def _imported_lines(brought: ImportedKey, page: Page) -> list[str]:
     seen = f"{Mark.REPORTED.glyph} seen on {', '.join(brought.seen_on)}; from {brought.source}"
     missing = [f"{Mark.BAD.glyph} not seen in time on {', '.join(brought.missing_on)}"] if brought.missing_on else []
-    return [*key_table([brought.key], page), "", seen, *missing]
+    return [*key_table([brought.key], page), "", seen, *missing, *([brought.coverage.line] if brought.coverage else [])]
 
 
 def imported_view(schema: str) -> View[ImportedKey]:

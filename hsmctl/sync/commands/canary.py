@@ -40,8 +40,9 @@ class SyncCanary:
 def canary_sync(session: Session, cluster: str | None, count: int, deadline: float, break_glass: str) -> int:
     """Create a test key, wait until every HSM has it, and destroy it.
 
-    Outside the lab this needs `canary = true` in the context and a crypto user without other keys. If a run is
-    interrupted, the next run destroys its keys.
+    Outside the lab this needs `canary = true` in the context and a crypto user without other keys. PKCS#11 shows a
+    cluster as one token, so cloudhsm-cli on a client host is asked whether every HSM has the key; without a client
+    host that is not checked. If a run is interrupted, the next run destroys its keys.
     """
     connection = session.connection
     connection.break_glass = break_glass
@@ -49,18 +50,25 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
     if connection.context.kind is not ContextKind.LAB and not connection.context.canary:
         raise Denied("sync canary", "the context does not allow test keys", "set canary = true in the context")
     session.check_account(cluster)
-    found = connection.use(Canaries).run(session.replicas(cluster), count=count, seconds=deadline)
+    replicas = session.replicas(cluster)
+    own = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
+    found = connection.use(Canaries).run(own, count=count, seconds=deadline)
     answer = _document(found)
     return session.show(CANARY, answer, code=answer.exit)
 
 
 def _document(found: CanaryRun) -> SyncCanary:
-    slow = [canary for canary in found.canaries if canary.missing_on]
-    code = ExitCode.NO if slow else ExitCode.PARTIAL if found.left else ExitCode.OK
+    slow = [canary for canary in found.canaries if canary.late]
+    unknown = [each.coverage for each in found.canaries if each.coverage and each.coverage.everywhere is None]
+    failed = found.left or any(coverage.asked for coverage in unknown)
+    code = ExitCode.NO if slow else ExitCode.PARTIAL if failed else ExitCode.OK
     says = [f"{counted(len(found.canaries), 'test key')} created"]
-    says += (
-        [f"{len(slow)} did not reach every HSM in time"] if slow else [f"on every HSM within {_slowest(found):.1f} s"]
-    )
+    if slow:
+        says.append(f"{len(slow)} did not reach every HSM in time")
+    elif unknown:
+        says.append(unknown[0].says)
+    else:
+        says.append(f"on every {'ACTIVE ' if found.joining else ''}HSM within {_slowest(found):.1f} s")
     says += [f"{len(found.left)} not destroyed"] if found.left else []
     return SyncCanary(
         says="; ".join(says),
@@ -76,7 +84,13 @@ def _slowest(found: CanaryRun) -> float:
 
 
 def _lines(found: SyncCanary, page: Page) -> Iterator[str]:
-    yield f"{(Mark.BAD if found.exit else Mark.PROVED).glyph} {found.says}"
+    reported = [canary.coverage for canary in found.canaries if canary.coverage]
+    if any(coverage.everywhere is None for coverage in reported) and found.exit != ExitCode.NO:
+        mark = Mark.UNPROVEN
+    else:
+        mark = Mark.BAD if found.exit else Mark.REPORTED if reported else Mark.PROVED
+    yield f"{mark.glyph} {found.says}"
+    yield from dict.fromkeys(f"  {coverage.fix}" for coverage in reported if coverage.fix)
     yield from (f"  destroyed {label} of an earlier run" for label in found.cleared)
     yield from (
         f"{Mark.ATTENTION.glyph} {label} could not be destroyed; the next run tries again" for label in found.left
@@ -101,8 +115,8 @@ def _check(found: SyncCanary) -> Check:
     cases = [
         Case(
             labels={"canary": str(number), "made_on": row.made_on},
-            level=Level.CRITICAL if row.missing_on else Level.OK,
-            says=", ".join(row.missing_on),
+            level=Level.CRITICAL if row.late else level if row.seconds is None else Level.OK,
+            says=row.coverage.says if row.coverage else ", ".join(row.missing_on),
             seconds={} if row.seconds is None else {"everywhere": row.seconds},
         )
         for number, row in enumerate(found.canaries, 1)

@@ -1,0 +1,112 @@
+"""Whether new keys are on every HSM of a cluster that PKCS#11 shows as one token.
+
+That token lists a key as soon as one HSM has it. The evidence is the coverage that cloudhsm-cli reports, and only if
+its host is connected to every HSM that AWS lists as ACTIVE.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.pem import from_hex
+from hsmctl.base.text_format import counted
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
+from hsmctl.token.rules.key import Identity, text
+from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+_LOOK_SECONDS = 1.0
+_ANSWER_SECONDS = 15.0
+"""Time for cloudhsm-cli's last answer after the waiting time."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Coverage:
+    """What is known about keys on the HSMs behind one token."""
+
+    everywhere: bool | None
+    """Whether every ACTIVE HSM has them; null if unknown."""
+    says: str
+    fix: str = ""
+    asked: bool = True
+    """False if the context names no cluster or no client host to ask."""
+
+    @property
+    def line(self) -> str:
+        """The result with its mark and the next step."""
+        mark = {True: Mark.REPORTED, False: Mark.BAD, None: Mark.UNPROVEN}[self.everywhere]
+        return f"{mark.glyph} {self.says}" + (f"\n  {self.fix}" if self.fix else "")
+
+
+class KeyCoverage(Service):
+    """Asks cloudhsm-cli whether every HSM has keys."""
+
+    def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> Coverage | None:
+        """Wait until every HSM behind these tokens has the keys; None if the tokens hide no HSMs."""
+        hiding = [each for each in replicas if each.cluster_id or "cloudhsm" in each.address]
+        if not hiding or any(each.address.startswith("tls:") for each in replicas):
+            return None
+        replica = hiding[0]
+        if not replica.cluster_id:
+            fix = f'add cluster = "CLUSTER-ID" to the token {replica.name}'
+            return _unknown(f"{replica.name} shows a cluster as one token", fix, asked=False)
+        if not self.connection.consoles.names():
+            fix = "add a client host with cloudhsm-cli to the context: hsmctl help configuration"
+            return _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", fix, asked=False)
+        try:
+            with alarm(max(0.0, deadline - self.clock.monotonic()) + _ANSWER_SECONDS, time_limit_error):
+                return self._reported(replica, keys, deadline)
+        except HsmctlError as error:
+            return _unknown(f"{error.what}: {error.why}", error.hint)
+
+    def _reported(self, replica: Replica, keys: Sequence[Identity], deadline: float) -> Coverage:
+        cluster_id = replica.cluster_id
+        check = f"hsmctl sync check {cluster_id} --via login"
+        with (
+            self.connection.console.open(cluster_id) as console,
+            console.login(self.connection.login(replica), Role.CRYPTO_USER) as session,
+        ):
+            while keys := [each for each in keys if not _is_full(session, each, check)]:
+                if self.clock.monotonic() >= deadline:
+                    says = f"not on every HSM in time: cloudhsm-cli reports inconsistent coverage for {keys[0]}"
+                    return Coverage(everywhere=False, says=says, fix=check)
+                self.clock.sleep(_LOOK_SECONDS)
+            connected = len(console.hsms())
+        active = len(self.account.anywhere(cluster_id).active_hsms)
+        if connected < active:
+            why = f"{console.host} is connected to {connected_hsms(connected, active)}"
+            return _unknown(why, f"hsmctl client check {console.host}")
+        return Coverage(everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {counted(connected, 'HSM')}")
+
+
+def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
+    """The keys that cloudhsm-cli lists with this class, id and label."""
+    name = {"id": f"0x{identity.key_id.hex()}"} if identity.key_id else {"label": text(identity.label)}
+    keys, _ = session.keys({"class": identity.object_class.value, **name})
+    named = (key for key in keys if key.label.encode(errors="surrogateescape") == identity.label)
+    return [key for key in named if identity.key_id or not from_hex(str(key.attributes.get("id", "")))]
+
+
+def _is_full(session: CliSession, identity: Identity, fix: str) -> bool:
+    """Whether every connected HSM has the key.
+
+    Raises:
+        Conflict: cloudhsm-cli does not say.
+    """
+    words = {key.coverage for key in reported_keys(session, identity)}
+    if not words or words - {FULL, INCONSISTENT}:
+        raise Conflict(str(identity), "cloudhsm-cli does not report its coverage", fix)
+    return words == {FULL}
+
+
+def _unknown(why: str, fix: str, *, asked: bool = True) -> Coverage:
+    return Coverage(everywhere=None, says=f"replication to each HSM was not checked: {why}", fix=fix, asked=asked)

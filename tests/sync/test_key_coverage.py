@@ -1,0 +1,82 @@
+"""Proves that a cluster seen as one token has a new key "on every HSM" only if cloudhsm-cli says so for all of them."""
+
+from __future__ import annotations
+
+import secrets
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from support.command_run import hsmctl
+from support.host.memory_clients import MemoryConsoles
+from support.world import CLUSTER, HSMS, World, aes, aws_context
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.canary import LABEL
+from hsmctl.token.rules.key import ObjectClass
+
+LIBRARY = TokenEntry(
+    name="prod", module="/opt/lib.so", cluster=CLUSTER, user="crypto_user", password=Source(SourceKind.PROMPT)
+)
+CONTEXT = replace(aws_context(), tokens=(LIBRARY,), canary=True)
+KEY_ID = b"12345678"
+NEW = f"{LABEL}{KEY_ID.hex()}"
+COMMANDS = {"canary": ("sync", "canary"), "generate": ("key", "generate", "aes", "--label", NEW)}
+
+
+class NoHosts(MemoryConsoles):
+    """A context without client hosts."""
+
+    def names(self) -> tuple[str, ...]:
+        return ()
+
+
+@pytest.fixture
+def world(monkeypatch: pytest.MonkeyPatch) -> World:
+    """A cluster as one token, in which the next key has a known name."""
+    monkeypatch.setattr(secrets, "token_bytes", lambda _=0: KEY_ID)
+    world = World(keys=())
+    world.tokens.held = {"prod": []}
+    return world
+
+
+def report(world: World, coverage: str) -> None:
+    attributes = {"class": "secret-key", "id": f"0x{KEY_ID.hex()}"}
+    world.consoles.cluster.keys = (ReportedKey(reference="0x1", label=NEW, coverage=coverage, attributes=attributes),)
+
+
+@pytest.mark.parametrize(
+    ("coverage", "connected", "says", "codes"),
+    [
+        ("full", 3, "on every HSM", {"canary": ExitCode.OK, "generate": ExitCode.OK}),
+        ("inconsistent", 3, "every HSM in time", {"canary": ExitCode.NO, "generate": ExitCode.PARTIAL}),
+        ("full", 2, "not checked: app1 is connected to 2 of 3", {"canary": ExitCode.PARTIAL, "generate": ExitCode.OK}),
+        ("unknown", 3, "does not report its coverage", {"canary": ExitCode.PARTIAL, "generate": ExitCode.OK}),
+    ],
+)
+@pytest.mark.parametrize("command", COMMANDS)
+def test_the_answer_follows_the_coverage(
+    world: World, tmp_path: Path, command: str, coverage: str, connected: int, says: str, codes: dict[str, int]
+) -> None:
+    report(world, coverage)
+    world.consoles.cluster.connected = set(HSMS[:connected])
+    ran = hsmctl(world, *COMMANDS[command], context=CONTEXT, folder=tmp_path)
+    assert (ran.code, says in ran.out) == (codes[command], True), ran.out + ran.err
+    assert world.consoles.cluster.attempts == ["crypto_user"]
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_without_a_client_host_nothing_is_claimed(world: World, tmp_path: Path, command: str) -> None:
+    world.consoles = NoHosts(world.consoles.cluster)
+    ran = hsmctl(world, *COMMANDS[command], context=CONTEXT, folder=tmp_path)
+    assert (ran.code, "was not checked" in ran.out, "on every HSM" in ran.out) == (ExitCode.OK, True, False)
+
+
+def test_public_keys_of_other_users_do_not_stop_a_canary(world: World, tmp_path: Path) -> None:
+    key = aes("of-another-user")
+    world.tokens.held["prod"].append(replace(key, identity=key.identity._replace(object_class=ObjectClass.PUBLIC)))
+    report(world, "full")
+    assert hsmctl(world, "sync", "canary", context=CONTEXT, folder=tmp_path).code == ExitCode.OK
