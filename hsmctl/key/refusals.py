@@ -18,6 +18,7 @@ _PARAMETERS = frozenset({"CKR_ARGUMENTS_BAD", "CKR_MECHANISM_PARAM_INVALID", "CK
 _WRONG_DATA = ("CKR_ENCRYPTED_DATA_", "CKR_AEAD_DECRYPT_FAILED", "CKR_WRAPPED_KEY_", "CKR_DATA_", "CKR_GENERAL_ERROR")
 """Beginnings of the return values for data that does not decrypt; SoftHSM has only the last."""
 _OAEP = ("RSA_PKCS_OAEP", "RSA_AES_KEY_WRAP")
+_RARE_WRAPS = ("AES_GCM", "RSA_AES_KEY_WRAP")
 _ON_CLOUDHSM = {
     KeyKind.ED25519: "Ed25519 needs SDK 5.18 and a cluster of hsm2m.medium in NON_FIPS mode: hsmctl cluster show",
     KeyKind.ML_DSA: "ML-DSA needs SDK 5.18 and hsm2m.medium; try: cloudhsm-cli key generate-asymmetric-pair ml-dsa",
@@ -73,6 +74,8 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
             f"the key has no permission to {use}, only to {uses}",
             "use a key for this purpose: hsmctl key generate --for",
         )
+    if ckr == "CKR_MECHANISM_INVALID" and use.endswith("wrap") and mechanism.name.endswith(_RARE_WRAPS):
+        return f"the token does not {use} keys with {mechanism.name}", "--algorithm aes-kwp, with an AES key"
     if ckr in _PARAMETERS:
         return _refused_parameters(token.objects.describe(), use, mechanism)
     if (mechanism.name, ckr) == ("RSA_PKCS", "CKR_ENCRYPTED_DATA_INVALID") and token.objects.describe().is_cloudhsm:

@@ -60,6 +60,13 @@ class TriedRow:
     """Whether the token lists this mechanism."""
     means: str | None
     """Explanation of the return value."""
+    expected: bool
+    """Whether the refusal is no fault: CloudHSM lists Ed25519 also in FIPS mode, where it has none."""
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether it should work and does not."""
+        return self.named and not self.works and not self.expected
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,7 +116,7 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
         return TokenDoctor(name=replica.name, tried=tuple(_tried_row(facts, each) for each in token.objects.probe()))
 
     found = session.connection.token_opener.change(choice.single_token(), choice.seconds, look)
-    broken = any(shown.named and not shown.works for shown in found.tried)
+    broken = any(shown.is_broken for shown in found.tried)
     return session.show(EXAMINED, found, code=ExitCode.NO if broken else ExitCode.OK)
 
 
@@ -146,6 +153,7 @@ def _uri(facts: TokenFacts) -> str:
 
 def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
     known = None if tried.ended in ("ok", "wrong") else explain(tried.ended)
+    expected = facts.is_cloudhsm and (tried.on, tried.ended) == ("Ed25519", "CKR_ATTRIBUTE_VALUE_INVALID")
     return TriedRow(
         mechanism=tried.mechanism,
         key=tried.on,
@@ -153,6 +161,7 @@ def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
         ended=known.name if known else tried.ended,
         named=facts.offers(tried.mechanism),
         means=known.says if known else None,
+        expected=expected,
     )
 
 
@@ -184,7 +193,7 @@ def _doctor_lines(found: TokenDoctor, page: Page) -> Iterator[str]:
         Column(title="MECHANISM", cell=lambda shown: shown.mechanism),
         Column(title="KEY", cell=lambda shown: shown.key),
         Column(title="LISTED", cell=lambda shown: "yes" if shown.named else "no"),
-        Column(title="RESULT", cell=lambda shown: shown.ended),
+        Column(title="RESULT", cell=lambda shown: "only in NON_FIPS mode" if shown.expected else shown.ended),
         Column(title="MEANING", cell=lambda shown: shown.means or "", wide=True),
     )
     yield from table(columns, found.tried, wide=page.wide, width=page.width)
@@ -196,7 +205,7 @@ def _doctor_lines(found: TokenDoctor, page: Page) -> Iterator[str]:
 def _mark(shown: TriedRow) -> Mark:
     if shown.works:
         return Mark.PROVED
-    return Mark.BAD if shown.named else Mark.UNPROVEN
+    return Mark.BAD if shown.is_broken else Mark.UNPROVEN
 
 
 _COLUMNS: tuple[Column[TokenRow], ...] = (
