@@ -15,25 +15,24 @@ class Tone(StrEnum):
     GOOD = "good"
     WARN = "warn"
     BAD = "bad"
-    LOUD = "loud"
     BUSY = "busy"
     MUTED = "muted"
 
 
 class Mark(Enum):
-    """A mark; worst first, which is the sort order of lists."""
+    """A mark; worst first, which is the sort order of lists. Those that differ only in degree share a sign."""
 
-    BAD = ("✖", "x", "missing or broken", Tone.BAD)
+    BAD = ("×", "x", "failed or missing", Tone.BAD)
     DIFFERENT = ("≠", "#", "different key value", Tone.BAD)
-    UNREADABLE = ("▒", "@", "unreadable", Tone.LOUD)
+    UNREADABLE = ("?", "?", "unknown", Tone.WARN)
     ATTRIBUTES = ("~", "~", "attributes differ", Tone.WARN)
-    ATTENTION = ("!", "!", "needs attention", Tone.WARN)
-    PARTIAL = ("◐", "%", "degraded, partial or being repaired", Tone.WARN)
-    PENDING = ("◌", "o", "in progress", Tone.BUSY)
-    UNPROVEN = ("?", "?", "unproven", Tone.MUTED)
-    INFERRED = ("◔", "=", "inferred from counts", Tone.GOOD)
-    REPORTED = ("◍", "+", "reported, not proved", Tone.GOOD)
-    PROVED = ("●", "*", "proved by the replica itself", Tone.GOOD)
+    ATTENTION = ("▲", "!", "warning", Tone.WARN)
+    PARTIAL = ("▲", "!", "degraded", Tone.WARN)
+    PENDING = ("●", "*", "in progress", Tone.BUSY)
+    UNPROVEN = ("?", "?", "not checked", Tone.MUTED)
+    INFERRED = ("✓", "+", "inferred from counts", Tone.GOOD)
+    REPORTED = ("✓", "+", "passed", Tone.GOOD)
+    PROVED = ("✓", "+", "verified", Tone.GOOD)
 
     def __init__(self, glyph: str, plain: str, word: str, tone: Tone) -> None:
         self.glyph = glyph
@@ -41,6 +40,9 @@ class Mark(Enum):
         self.word = word
         self.tone = tone
 
+
+SIGNS = (Mark.REPORTED, Mark.BAD, Mark.ATTENTION, Mark.UNREADABLE, Mark.PENDING, Mark.DIFFERENT, Mark.ATTRIBUTES)
+"""One mark for each sign, as a legend lists them."""
 
 CELLS: Mapping[str, Mark] = {
     "missing": Mark.BAD,

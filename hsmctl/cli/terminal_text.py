@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.marks import SIGNS, Tone
 
-_SGR = {Tone.GOOD: 32, Tone.WARN: 33, Tone.BAD: 31, Tone.LOUD: 7, Tone.BUSY: 36, Tone.MUTED: 2}
-_TONES = {mark.glyph: mark.tone for mark in Mark}
-_OTHER = {"…": ".", "–": "-", "·": "-", "→": ">", "•": "*", "─": "-", "×": "x"}
-_ASCII = str.maketrans({mark.glyph: mark.plain for mark in Mark} | _OTHER)
+_SGR = {Tone.GOOD: 32, Tone.WARN: 33, Tone.BAD: 31, Tone.BUSY: 36, Tone.MUTED: 2}
+_TONES = {mark.glyph: mark.tone for mark in SIGNS}
+_OTHER = {"…": ".", "–": "-", "·": "-", "→": ">", "•": "*", "─": "-"}
+_ASCII = str.maketrans({mark.glyph: mark.plain for mark in SIGNS} | _OTHER)
 
 
 def coloured_mark(line: str) -> str:

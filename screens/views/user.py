@@ -116,7 +116,7 @@ def _asked(by_service: Mapping[str, int | None]) -> str:
 
 def _dots(given: int, wanted: int) -> str:
     """Show progress as dots and as numbers."""
-    return f"{'●' * given}{'◌' * max(0, wanted - given)} {given} of {wanted or '?'}"
+    return f"{'●' * given}{'○' * max(0, wanted - given)} {given} of {wanted or '?'}"
 
 
 def _left(left: timedelta) -> tuple[str, TextRole]:

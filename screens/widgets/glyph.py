@@ -44,7 +44,6 @@ _ROLES = {
     Tone.GOOD: TextRole.GOOD,
     Tone.WARN: TextRole.WARN,
     Tone.BAD: TextRole.BAD,
-    Tone.LOUD: TextRole.LOUD,
     Tone.BUSY: TextRole.ACCENT,
     Tone.MUTED: TextRole.MUTED,
 }
@@ -57,8 +56,8 @@ def role(mark: Mark) -> TextRole:
 
 
 def sign(mark: Mark) -> Span:
-    """Return the symbol with its role."""
-    return mark.glyph, role(mark)
+    """Return the symbol with its role; that of a failure is in reverse video."""
+    return mark.glyph, TextRole.LOUD if mark.tone is Tone.BAD else role(mark)
 
 
 def rank(mark: Mark) -> int:

@@ -33,13 +33,13 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
     assert (ran.code, ran.out.splitlines()) == (
         ExitCode.OK,
         [
-            f"◍ 2 clients configured for {CLUSTER}",
+            f"✓ 2 clients configured for {CLUSTER}",
             "not asked: whether the HSMs answer; hsmctl net probe asks",
             "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies",
         ],
     )
     wide = hsmctl(world(), "client", "check", "app1", "-o", "wide").out
-    assert "◍  app1    pkcs11     addresses           all 3" in wide
+    assert "✓  app1    pkcs11     addresses           all 3" in wide
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_a_host_that_is_gone_hides_none_of_the_others() -> None:
     made.clients.errors["app1"] = Unreachable("app1", "no answer")
     ran = hsmctl(made, "client", "check")
     assert ran.code == ExitCode.PARTIAL
-    assert "▒  app1" in ran.out
+    assert "?  app1" in ran.out
     nagios = hsmctl(made, "client", "check", "-o", "nagios")
     assert nagios.code == 3
     made.clients.errors["app2"] = made.clients.errors["app1"]

@@ -344,7 +344,7 @@ def test_quorum_values_need_one_approver_more(key: Path, tmp_path: Path) -> None
     assert hsmctl(world, "quorum", "set", "user", "2", folder=tmp_path).code == ExitCode.OK
     status = hsmctl(world, "quorum", "status")
     assert status.code == ExitCode.OK
-    assert "◍ 3 of 3 admins can approve; 3 needed (one spare)" in status.out
+    assert "✓ 3 of 3 admins can approve; 3 needed (one spare)" in status.out
 
 
 def test_open_tokens_are_shown_and_deleted(tmp_path: Path) -> None:

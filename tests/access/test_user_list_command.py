@@ -15,9 +15,9 @@ def test_a_healthy_cluster() -> None:
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines() == [
         "   USER         ROLE                      LOCKED  COVERAGE",
-        "◍  admin        admin                     no      full",
-        "◍  app_user     internal(APPLIANCE_USER)  no      full",
-        "◍  crypto_user  crypto-user               no      full",
+        "✓  admin        admin                     no      full",
+        "✓  app_user     internal(APPLIANCE_USER)  no      full",
+        "✓  crypto_user  crypto-user               no      full",
         "reported by app1, connected to 3 of 3 ACTIVE HSMs",
         "not asked: keys, quorum values and trust anchors",
         "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies",

@@ -101,8 +101,8 @@ def test_operations_are_listed_shown_and_abandoned(tmp_path: Path) -> None:
     listed = hsmctl(world, "operation", "list", folder=tmp_path)
     assert "open     1/2" in listed.out
     shown = hsmctl(world, "operation", "show", BEGUN[:9], folder=tmp_path)
-    assert "◍ 1 create an HSM" in shown.out
-    assert "! 2 wait until it is ACTIVE (uncertain)" in shown.out
+    assert "✓ 1 create an HSM" in shown.out
+    assert "▲ 2 wait until it is ACTIVE (uncertain)" in shown.out
     assert f"hsmctl operation resume {BEGUN}" in shown.out
 
     given_up = hsmctl(world, "operation", "abandon", BEGUN, "--reason", "by hand", "-o", "json", folder=tmp_path)
@@ -117,14 +117,14 @@ def test_planned_steps_have_no_mark(tmp_path: Path) -> None:
     world = with_operation(World())
     del world.journal.written[3:]
     shown = hsmctl(world, "operation", "show", BEGUN, folder=tmp_path).out
-    assert "◍ 1 create an HSM" in shown
+    assert "✓ 1 create an HSM" in shown
     assert "\n  2 wait until it is ACTIVE\n" in shown
 
 
 def test_a_cluster_without_a_working_hsm_has_the_mark_of_a_critical_status() -> None:
     world = World()
     world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], hsms=())
-    assert hsmctl(world, "cluster", "list").out.splitlines()[1].startswith("✖")
+    assert hsmctl(world, "cluster", "list").out.splitlines()[1].startswith("×")
 
 
 def test_a_protected_context_is_changed_only_with_a_logged_reason(tmp_path: Path) -> None:

@@ -60,7 +60,7 @@ def test_a_table_without_rows_is_empty() -> None:
     assert table(COLUMNS, [], wide=False, width=None) == []
 
 
-@pytest.mark.parametrize(("text", "width"), [("abc", 3), ("鍵", 2), ("e\u0301", 1), ("●", 1)])
+@pytest.mark.parametrize(("text", "width"), [("abc", 3), ("鍵", 2), ("e\u0301", 1), ("✓", 1)])
 def test_display_width_counts_terminal_columns(text: str, width: int) -> None:
     assert display_width(text) == width
 
@@ -98,11 +98,11 @@ def test_marks_have_an_ascii_form(environ: dict[str, str], encoding: str) -> Non
 
 
 def test_a_utf_8_locale_keeps_the_marks() -> None:
-    assert "◍" in hsmctl(World(), "cluster", "list", environ={"LC_ALL": "C.UTF-8", "LANG": "C"}).out
+    assert "✓" in hsmctl(World(), "cluster", "list", environ={"LC_ALL": "C.UTF-8", "LANG": "C"}).out
 
 
 def test_colours_only_on_terminals_and_not_with_no_color() -> None:
-    assert "\x1b[32m◍\x1b[0m" in hsmctl(World(), "cluster", "list", terminal=True).out
+    assert "\x1b[32m✓\x1b[0m" in hsmctl(World(), "cluster", "list", terminal=True).out
     assert "\x1b" not in hsmctl(World(), "cluster", "list").out
     assert "\x1b" not in hsmctl(World(), "cluster", "list", terminal=True, environ={"NO_COLOR": "1"}).out
     assert "\x1b" not in hsmctl(World(), "cluster", "list", "--no-color", terminal=True).out

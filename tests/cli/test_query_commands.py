@@ -35,7 +35,7 @@ def test_cluster_list_shows_state_and_hsms_of_each_zone() -> None:
     assert ran.err == ""
     assert ran.out.splitlines() == [
         "   CLUSTER              NAME  STATE   HSMS  ZONES        TYPE          MODE  AGE",
-        "◍  cluster-a2b3c4d5e6f  lab   ACTIVE   3/3  a:1 b:1 c:1  hsm2m.medium  FIPS  3 d",
+        "✓  cluster-a2b3c4d5e6f  lab   ACTIVE   3/3  a:1 b:1 c:1  hsm2m.medium  FIPS  3 d",
     ]
 
 
@@ -46,9 +46,9 @@ def test_clusters_that_need_attention_come_first() -> None:
     )
 
     assert [line.split()[:2] for line in ran.out.splitlines()[1:]] == [
-        ["!", "cluster-zzz"],
-        ["◐", "cluster-yyy"],
-        ["◍", CLUSTER],
+        ["▲", "cluster-zzz"],
+        ["▲", "cluster-yyy"],
+        ["✓", CLUSTER],
     ]
 
 
@@ -87,7 +87,7 @@ def test_hsm_list_shows_address_and_interface_and_wide_shows_the_message_of_aws(
     ran = hsmctl(world_of(with_degraded_hsm()), "hsm", "list", "-o", "wide")
 
     assert ran.out.splitlines()[2].split()[:6] == [
-        "◐",
+        "▲",
         HSMS[1],
         "DEGRADED",
         "eu-central-1b",

@@ -22,7 +22,7 @@ VAULT = replace(aws_context(), tokens=_TOKENS)
 def test_a_derived_secret_is_written_to_a_new_private_file(tmp_path: Path) -> None:
     out = tmp_path / "secret.bin"
     ran = hsmctl(World(), *HKDF, "--bits", "128", "--out", str(out), context=VAULT)
-    assert (ran.code, ran.out) == (0, f"◍ {out}: 16 bytes, hkdf sha256 with db-kek-000\n")
+    assert (ran.code, ran.out) == (0, f"✓ {out}: 16 bytes, hkdf sha256 with db-kek-000\n")
     assert (out.stat().st_size, out.stat().st_mode & 0o777) == (16, 0o600)
     assert hsmctl(World(), *HKDF, "--out", str(out), context=VAULT).code == ExitCode.CONFLICT
 

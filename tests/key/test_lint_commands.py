@@ -47,8 +47,8 @@ def test_every_rule_is_kept_only_if_every_rule_was_checked() -> None:
     ran = hsmctl(judged(), "key", "lint")
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines() == [
-        "◍ kept: KY-01, KY-02, KY-03, KY-04, KY-05, KY-06, KY-07, KY-08, KY-09, KY-10",
-        f"◍ nothing found in 5 of 5 objects seen as crypto_user on {HSMS[0]}",
+        "✓ kept: KY-01, KY-02, KY-03, KY-04, KY-05, KY-06, KY-07, KY-08, KY-09, KY-10",
+        f"✓ nothing found in 5 of 5 objects seen as crypto_user on {HSMS[0]}",
     ]
 
 
@@ -62,7 +62,7 @@ def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
         "  no route to host",
         "  next  hsmctl client list",
         "",
-        "◍ kept: KY-01",
+        "✓ kept: KY-01",
         f"? nothing found in 5 of 5 objects seen as crypto_user on {HSMS[0]}; not fully checked: KY-09",
     ]
     told = json.loads(hsmctl(world, "key", "lint", "-o", "json").out)["data"]
@@ -94,7 +94,7 @@ def test_old_and_widely_shared_keys_are_found_with_a_command() -> None:
     world.clock.sleep(timedelta(days=800).total_seconds())
     old = hsmctl(world, "key", "lint", "--rule", "KY-07").out
     assert "5 keys, each is 800 days old; the limit is 730" in " ".join(old.split())
-    assert hsmctl(world, "key", "lint", "--rule", "KY-07", "--max-age", "900").out.startswith("◍ kept: KY-07")
+    assert hsmctl(world, "key", "lint", "--rule", "KY-07", "--max-age", "900").out.startswith("✓ kept: KY-07")
 
 
 def test_lint_has_monitoring_output() -> None:

@@ -36,8 +36,8 @@ def test_status_lists_refused_users_with_hsm_and_time(folder: Path) -> None:
     assert ran.code == ExitCode.OK
     assert [line.split() for line in ran.out.splitlines()] == [
         ["USER", "REALM", "REFUSED", "BY", "AT"],
-        ["✖", "ops_cu", CLUSTER, HSMS[0], "2026-11-23", "02:10:00", "UTC"],
-        ["✖", "app_cu", "onprem-1", "onprem-1", "2026-11-23", "02:10:00", "UTC"],
+        ["×", "ops_cu", CLUSTER, HSMS[0], "2026-11-23", "02:10:00", "UTC"],
+        ["×", "app_cu", "onprem-1", "onprem-1", "2026-11-23", "02:10:00", "UTC"],
     ]
 
 

@@ -89,7 +89,7 @@ def test_status_answers_no_when_something_is_broken() -> None:
     world.lab.dead.add(HSMS[1])
     broken = hsmctl(world, "lab", "status")
     assert broken.code == ExitCode.NO
-    assert f"✖  {HSMS[1]}  dead" in broken.out
+    assert f"×  {HSMS[1]}  dead" in broken.out
     world.lab.stop()
     assert hsmctl(world, "lab", "status", "-o", "json", "--query", "running").out == "false\n"
 

@@ -86,7 +86,7 @@ def test_a_collected_file_is_private_and_gives_the_same_result(tmp_path: Path) -
     file = tmp_path / "net.json"
     ran = net(world, tmp_path, "collect", "--client", "eni-c", "--output", str(file))
     assert ran.code == ExitCode.OK
-    assert ran.out.startswith(f"◍ {file}: 1 client, 3 HSMs, ")
+    assert ran.out.startswith(f"✓ {file}: 1 client, 3 HSMs, ")
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert list(tmp_path.iterdir()) == [file]
     offline = explained(str(file))

@@ -65,13 +65,13 @@ def test_a_blocked_path_is_drawn_hop_by_hop_with_cause_and_fix() -> None:
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", snapshot_file("transit-zone"))
     assert ran.code == ExitCode.NO
     lines = ran.out.splitlines()
-    assert lines[0] == "✖ 1 of 3 pairs blocked, 2 reachable"
-    assert "eni-c         tcp/2223 IPv4  ◍  ◍  ✖" in lines
+    assert lines[0] == "× 1 of 3 pairs blocked, 2 reachable"
+    assert "eni-c         tcp/2223 IPv4  ✓  ✓  ×" in lines
     [title] = [line for line in lines if line.startswith("eni-c → hsm-3   tcp/2223  IPv4")]
-    assert title.endswith("✖ BLOCKED")
+    assert title.endswith("× BLOCKED")
     assert len(title) == 100
-    assert " there ◍ eni-c ─ ◍ sg-c ─ ◍ acl-c ─ ◍ rtb-c →tgw-1" in ran.out
-    assert " back  ◍ hsm-3 ─ ◍ acl-h ─ ◍ rtb-h →tgw-1 ─ ✖ tgw-1 TGW_AZ_NOT_ATTACHED" in ran.out
+    assert " there ✓ eni-c ─ ✓ sg-c ─ ✓ acl-c ─ ✓ rtb-c →tgw-1" in ran.out
+    assert " back  ✓ hsm-3 ─ ✓ acl-h ─ ✓ rtb-h →tgw-1 ─ × tgw-1 TGW_AZ_NOT_ATTACHED" in ran.out
     assert "   fix  aws ec2 modify-transit-gateway-vpc-attachment --transit-gateway-attachment-id att-h" in ran.out
     assert "hsm-1   tcp" not in ran.out
 
@@ -88,8 +88,8 @@ def test_long_ids_are_shortened_except_at_hops_with_findings(tmp_path: Path) -> 
     text = Path(snapshot_file("transit-zone")).read_text()
     file.write_text(text.replace('"tgw-1"', '"tgw-000073e2d583c34ea"').replace('"acl-h"', '"acl-01b450c8e6fb66e68"'))
     told = hsmctl(World(), "net", "explain", "--from-snapshot", str(file)).out
-    assert "◍ acl-01b…fb66e68 ─" in told
-    assert "✖ tgw-000073e2d583c34ea TGW_AZ_NOT_ATTACHED" in told
+    assert "✓ acl-01b…fb66e68 ─" in told
+    assert "× tgw-000073e2d583c34ea TGW_AZ_NOT_ATTACHED" in told
     assert "…" not in hsmctl(World(), "net", "explain", "--from-snapshot", str(file), "-o", "wide").out
 
 
@@ -105,7 +105,7 @@ def test_many_hsms_get_one_symbol_each_and_many_blocked_paths_are_counted(tmp_pa
     document["hsms"] = [{**document["hsm"], "HsmId": f"hsm-{number}"} for number in range(32)]
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document))
     assert "1 TO 32" in ran.out
-    assert " ".join(["✖" * 8] * 4) in ran.out
+    assert " ".join(["×" * 8] * 4) in ran.out
     assert ran.out.count("BLOCKED") == 1
     assert "   also hsm-1, hsm-2, hsm-3," in ran.out
     assert "hsm-12, and 19 more" in " ".join(ran.out.split())
@@ -123,8 +123,8 @@ def test_many_reachable_pairs_take_few_lines_and_keep_their_remarks(tmp_path: Pa
     document["ports"] = [2223, 2224, 2225]
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "--no-color", terminal=True)
     lines = ran.out.splitlines()
-    assert lines[0] == "◍ 96 of 96 pairs reachable"
-    assert "eni-c         tcp/2223-2225 IPv4  " + " ".join(["◍" * 8] * 4) in lines
+    assert lines[0] == "✓ 96 of 96 pairs reachable"
+    assert "eni-c         tcp/2223-2225 IPv4  " + " ".join(["✓" * 8] * 4) in lines
     assert "every client reaches all 32: -o wide lists them" in lines
     assert "  MTU_RISK, 96 pairs: the path allows packets of at most 8500 bytes: if ICMP is" in lines
     assert max(map(len, lines)) <= 80

@@ -147,7 +147,7 @@ def test_a_denied_action_is_named(tmp_path: Path) -> None:
 def test_the_table_and_the_monitoring_line_name_the_sources() -> None:
     arguments = ("net", "exposure", "--from-snapshot", snapshot_file("vpn"))
     table = hsmctl(World(), *arguments)
-    assert table.out.startswith("✖ 2 unregistered sources can reach the HSMs\n  registered: 192.168.50.7\n")
+    assert table.out.startswith("× 2 unregistered sources can reach the HSMs\n  registered: 192.168.50.7\n")
     assert hsmctl(World(), *arguments, "-o", "name").out == "eni-app\n192.168.0.0/16\n"
     line = hsmctl(World(), *arguments, "-o", "nagios")
     assert line.code == 2

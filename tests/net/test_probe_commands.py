@@ -118,9 +118,9 @@ def test_static_verdict_and_probe_are_compared_and_contradictions_marked(tmp_pat
     assert "TGW_AZ_NOT_ATTACHED" in document["data"]["pairs"][2]["codes"]
     table = net(world, tmp_path, "probe", clients=(APP1,))
     assert table.code == ExitCode.NO
-    assert "✖  app1    hsm-1  2223  timed out" in table.out
-    assert "▒  app1    hsm-3  2223  open TLS server  2.0 ms  3.0 ms  blocked !" in table.out
-    assert "! contradiction, app1 to hsm-3 tcp/2223: the probe connected: the static analysis is" in table.out
+    assert "×  app1    hsm-1  2223  timed out" in table.out
+    assert "?  app1    hsm-3  2223  open TLS server  2.0 ms  3.0 ms  blocked ▲" in table.out
+    assert "▲ contradiction, app1 to hsm-3 tcp/2223: the probe connected: the static analysis is" in table.out
     assert "hsmctl net collect (TGW_AZ_NOT_ATTACHED)" in " ".join(table.out.split())
     monitored = net(world, tmp_path, "probe", "-o", "nagios", clients=(APP1,)).out
     assert "app1 to hsm-3 tcp/2223 open TLS server TGW_AZ_NOT_ATTACHED" in monitored
@@ -140,7 +140,7 @@ def test_a_changed_host_key_is_denied_with_a_hint(tmp_path: Path) -> None:
     hosts.errors = {"app1": Denied("app1 shows another host key", "SHA256:new", "ssh-keygen -R app1")}
     ran = net(world, tmp_path, "probe", clients=(APP1,))
     assert ran.code == ExitCode.DENIED
-    assert "▒ app1 shows another host key: SHA256:new\n  ssh-keygen -R app1\n" in ran.out
+    assert "? app1 shows another host key: SHA256:new\n  ssh-keygen -R app1\n" in ran.out
     monitored = net(world, tmp_path, "probe", "-o", "nagios", clients=(APP1,))
     assert monitored.code == 3
     assert monitored.out.count("app1 shows another host key: SHA256:new") == 1

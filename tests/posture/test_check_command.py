@@ -26,8 +26,8 @@ def check(here: World, *words: str, rules: tuple[str, ...] = QUICK) -> Ran:
 def test_a_good_account_keeps_the_rules() -> None:
     ran = check(World())
     assert ran.code == ExitCode.OK
-    assert ran.out.splitlines()[0] == "◍ no rule broken, 6 kept"
-    assert ran.out.splitlines()[-1] == "◍ kept: IA-01, LG-01, IA-02, IA-04, BK-02, LG-05"
+    assert ran.out.splitlines()[0] == "✓ no rule broken, 6 kept"
+    assert ran.out.splitlines()[-1] == "✓ kept: IA-01, LG-01, IA-02, IA-04, BK-02, LG-05"
 
 
 def test_a_broken_rule_says_what_why_and_the_next_step() -> None:
@@ -36,7 +36,7 @@ def test_a_broken_rule_says_what_why_and_the_next_step() -> None:
     ran = check(here)
     assert ran.code == ExitCode.NO
     told = "\n".join(ran.out.splitlines()[3:])
-    assert told.startswith("✖ IA-04 high: nobody can delete clusters, HSMs or backups without a condition such as MFA")
+    assert told.startswith("× IA-04 high: nobody can delete clusters, HSMs or backups without a condition such as MFA")
     assert "– user/dev can destroy clusters, HSMs or backups: cloudhsm:DeleteBackup" in told
     assert "next  aws iam put-user-policy --user-name dev" in told
 
@@ -46,7 +46,7 @@ def test_what_iam_does_not_allow_is_unknown() -> None:
     here.account.iam_error = Denied("iam:GetAccountSummary denied", "no policy", "hsmctl iam policy auditor")
     ran = check(here)
     assert ran.code == ExitCode.PARTIAL
-    assert "▒ IA-01 unknown: the account's root user has MFA and no access keys" in ran.out
+    assert "? IA-01 unknown: the account's root user has MFA and no access keys" in ran.out
     assert "next  hsmctl iam policy auditor" in ran.out
     assert json.loads(check(here, "-o", "json").out)["data"]["counts"]["unknown"] == 3
 

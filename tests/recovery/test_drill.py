@@ -73,8 +73,8 @@ def test_every_difference_is_named(world):
     del world.backup.users[HSMS[0]]["admin"]
     ran = world.drill()
     assert ran.out.splitlines()[1:5] == [
-        "  ✖ user admin: missing in the backup",
-        "  ✖ secret-key kek-1 (0x01): missing in the backup",
+        "  × user admin: missing in the backup",
+        "  × secret-key kek-1 (0x01): missing in the backup",
         "  ≠ secret-key kek-2 (0x02): different key value in the backup",
         "  ~ secret-key kek-3 (0x03): extractable is true in the backup, not false",
     ]

@@ -26,7 +26,7 @@ def test_every_cell_and_verdict_has_a_sign_and_every_sign_a_role() -> None:
 
 
 def test_ascii_keeps_the_width_of_every_line() -> None:
-    line = "✖ db-kek ▸ 鍵 … " + "".join(mark.glyph for mark in Mark)
+    line = "× db-kek ▸ 鍵 … " + "".join(mark.glyph for mark in Mark)
     (segment,) = AsciiFilter().apply([Segment(line)], Color(0, 0, 0))
     assert segment.text.isascii()
     assert cell_len(segment.text) == cell_len(line)
@@ -37,7 +37,7 @@ async def test_an_ascii_terminal_gets_nothing_else() -> None:
     world.tokens.errors["hsm-bbbbbbbbbbb"] = Unreachable("hsm-bbbbbbbbbbb", "no answer", "look")
     async with opened(world, ascii_only=True) as stage:
         await stage.press("s")
-        await stage.sees_line("5 keys agree", "@")
+        await stage.sees_line("5 keys agree", "?")
         assert stage.text.isascii()
 
 

@@ -19,10 +19,10 @@ async def test_certificates_are_chains_and_backups_have_their_age() -> None:
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("enter")
         await stage.settle()
-        await stage.sees_line("AWS", "◍ HSM ─ ◍ AWS hardware ─ AWS root")
-        await stage.sees_line("vendor", "◍ HSM ─ ◍ manufacturer hardware ─ manufacturer root")
-        await stage.sees_line("yours", "◍ cluster ─ customer CA")
-        await stage.sees_line("◍ backup-q2w3e4r5t6y", "READY", "4 h")
+        await stage.sees_line("AWS", "✓ HSM ─ ✓ AWS hardware ─ AWS root")
+        await stage.sees_line("vendor", "✓ HSM ─ ✓ manufacturer hardware ─ manufacturer root")
+        await stage.sees_line("yours", "✓ cluster ─ customer CA")
+        await stage.sees_line("✓ backup-q2w3e4r5t6y", "READY", "4 h")
 
 
 async def test_a_cluster_that_is_not_claimed_shows_what_is_to_be_signed() -> None:
@@ -32,7 +32,7 @@ async def test_a_cluster_that_is_not_claimed_shows_what_is_to_be_signed() -> Non
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("enter")
         await stage.settle()
-        await stage.sees_line("yours", "◍ signing request ─ customer CA")
+        await stage.sees_line("yours", "✓ signing request ─ customer CA")
 
 
 async def test_what_happened_lately_stands_at_the_cluster_with_what_could_not_be_read() -> None:
@@ -42,8 +42,8 @@ async def test_what_happened_lately_stands_at_the_cluster_with_what_could_not_be
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("enter")
         await stage.sees("EVENTS of the last 24 h")
-        await stage.sees_line("! 11-23 02:05", "DeleteHsm", "alice")
-        await stage.sees_line("▒ events UNKNOWN: audit log", "no answer")
+        await stage.sees_line("▲ 11-23 02:05", "DeleteHsm", "alice")
+        await stage.sees_line("? events UNKNOWN: audit log", "no answer")
 
 
 async def test_backups_are_named_by_completion() -> None:

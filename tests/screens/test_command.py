@@ -88,7 +88,7 @@ async def test_the_help_names_every_command_of_the_screen_and_every_sign() -> No
         await stage.press("s", "question_mark")
         screen = stage.app.screen_stack[-2]
         assert isinstance(screen, BaseScreen)
-        await stage.sees("▒  unreadable", *(f":{command.name}" for command in screen.available_commands()))
+        await stage.sees("?  unknown", *(f":{command.name}" for command in screen.available_commands()))
 
 
 async def test_the_help_stands_in_two_columns_once_there_is_room() -> None:

@@ -33,7 +33,7 @@ async def test_the_answers_are_there_and_the_rest_is_a_page_away() -> None:
     async with opened() as stage:
         stage.app.push_screen(ConfirmWindow(LONG, done={1}))
         await stage.sees("1 condition cannot be waived", "Cancel", "pgup pgdn scroll")
-        await stage.sees_line("◍    1  create an HSM", "done")
+        await stage.sees_line("✓    1  create an HSM", "done")
         await stage.misses("wait for HSM 29")
         for _ in range(4):
             await stage.pilot.press("pagedown")

@@ -33,9 +33,9 @@ async def test_a_healthy_cluster_asks_for_no_attention() -> None:
 
 async def test_a_missing_key_and_its_hsm_are_named_on_top() -> None:
     async with opened(missing()) as stage:
-        await stage.sees_line("✖ lab", f"{HSMS[1]} lacks key db-kek-003")
+        await stage.sees_line("× lab", f"{HSMS[1]} lacks key db-kek-003")
         assert "lacks" in stage.text.splitlines()[2]
-        await stage.sees_line(f"{HSMS[1]} 4 keys", "✖")
+        await stage.sees_line(f"{HSMS[1]} 4 keys", "×")
 
 
 async def test_nothing_is_called_good_before_the_status_is_read() -> None:
@@ -44,7 +44,7 @@ async def test_nothing_is_called_good_before_the_status_is_read() -> None:
     world.estate.now = lambda: (go.wait(10), now())[1]
     async with staged(connection, settled=False) as stage:
         await stage.sees("reading users, backups, network and metrics of 1 cluster")
-        await stage.sees_line("◌ lab", "ACTIVE")
+        await stage.sees_line("● lab", "ACTIVE")
         go.set()
         await stage.sees("nothing needs attention in 1 cluster")
 
@@ -53,7 +53,7 @@ async def test_a_replica_that_does_not_answer_is_loud_and_never_counted_as_agree
     world = World()
     world.tokens.errors[HSMS[2]] = Unreachable(HSMS[2], "no answer in 20 s", "hsmctl lab status")
     async with opened(world) as stage:
-        await stage.sees_line("▒ lab", f"{HSMS[2]} is unreadable: no answer in 20 s")
+        await stage.sees_line("? lab", f"{HSMS[2]} is unreadable: no answer in 20 s")
         await stage.sees_line("ACTIVE", "2 of 3 readable")
         await stage.misses("nothing needs attention in")
 
@@ -92,7 +92,7 @@ async def test_words_of_aws_are_neither_markup_nor_terminal_codes() -> None:
     cluster = replace(three_hsms(), tags={"Name": "[/x]"}, state=ClusterState.DEGRADED, message="\x1b[2J[bold]gone")
     world.plane.held = {CLUSTER: cluster}
     async with opened(world) as stage:
-        await stage.sees_line("✖ [/x]", "the cluster is degraded: \\x1b[2J[bold]gone")
+        await stage.sees_line("× [/x]", "the cluster is degraded: \\x1b[2J[bold]gone")
         await stage.press("d")
         await stage.sees("\\x1b[2J[bold]gone")
 
@@ -117,8 +117,8 @@ async def test_what_status_finds_has_its_columns_and_asks_for_attention() -> Non
     world.plane.backup_list = ()
     async with opened(world) as stage:
         await stage.sees("USERS", "KMS", "REACH", "BACKUP")
-        await stage.sees_line("✖ lab", "there is no READY backup")
-        await stage.sees_line("ACTIVE", "◔ 4", "✖")
+        await stage.sees_line("× lab", "there is no READY backup")
+        await stage.sees_line("ACTIVE", "✓ 4", "×")
         await stage.misses("nothing needs attention in")
 
 
@@ -126,22 +126,22 @@ async def test_sources_that_are_denied_alike_are_one_line() -> None:
     world = World()
     world.estate.sick_error = world.estate.stores_error = Denied("every call denied", "no policy", "have it allowed")
     async with opened(world, size=(120, 40)) as stage:
-        await stage.sees_line("▒ lab", "health, KMS stores, sessions: every call denied: no policy")
+        await stage.sees_line("? lab", "health, KMS stores, sessions: every call denied: no policy")
 
 
 async def test_a_source_that_is_denied_is_unknown_and_hides_nothing() -> None:
     world = World()
     world.estate.stores_error = Denied("kms:DescribeCustomKeyStores denied", "no policy", "have it allowed")
     async with opened(world, size=(120, 40)) as stage:
-        await stage.sees_line("▒ lab", "KMS stores")
-        await stage.sees_line("ACTIVE", "▒", "◍ 4 h")
+        await stage.sees_line("? lab", "KMS stores")
+        await stage.sees_line("ACTIVE", "?", "✓ 4 h")
 
 
 async def test_an_error_is_one_line_and_enter_tells_it_whole() -> None:
     world = World()
     world.plane.error = Unreachable("DescribeClusters", "throttled", "try again in a minute")
     async with opened(world) as stage:
-        await stage.sees_line("DescribeClusters: throttled", "▒ AWS")
+        await stage.sees_line("DescribeClusters: throttled", "? AWS")
         await stage.sees("hsmctl lab up  ")
         await stage.press("tab", "enter")
         await stage.sees("try again in a minute")
@@ -235,8 +235,8 @@ async def test_counts_that_differ_are_explained_by_a_check_of_every_hsm_and_by_n
         if unread:
             world.tokens.errors[HSMS[2]] = Unreachable(HSMS[2], "no answer in 20 s")
         async with opened(world, size=(160, 40)) as stage:
-            await stage.sees_line("✖ lab", f"{HSMS[1]} lacks key db-kek-003")
-            await stage.sees_line("ACTIVE", "◍ 4 h")
+            await stage.sees_line("× lab", f"{HSMS[1]} lacks key db-kek-003")
+            await stage.sees_line("ACTIVE", "✓ 4 h")
             assert " ".join(each.text for each in stage.app.sessions.problems).count("token keys by count") == told, (
                 stage.text
             )

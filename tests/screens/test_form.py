@@ -103,10 +103,10 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await _fill(stage, label="db-kek-000", size="256")
         await stage.sees_line("$ hsmctl --lab", "--label=db-kek-000", "aes", "cluster-a2b3c4d5e6f")
         await stage.pilot.press("ctrl+j")
-        await stage.sees_line("✖", "is taken")
+        await stage.sees_line("×", "is taken")
         await _fill(stage, label="brand-new")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("◍ seen on 3 replicas", "brand-new")
+        await stage.sees("✓ seen on 3 replicas", "brand-new")
         await stage.pilot.press("escape")
         await stage.sees("6 objects as crypto_user", "brand-new")
 
@@ -138,7 +138,7 @@ async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:
         await stage.enter("generate")
         await stage.sees("label *")
         await stage.pilot.press("ctrl+j")
-        await stage.sees_line("✖ kind: a value is required")
+        await stage.sees_line("× kind: a value is required")
         await stage.pilot.press("escape")
         await stage.misses("label *")
         assert all(len(held) == 5 for held in world.tokens.held.values())
@@ -185,14 +185,14 @@ async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tm
         await stage.sees("key mac", "secret-key  mac-key")
         await _fill(stage, file=str(file), out=str(tmp_path / "mac.bin"))
         await stage.pilot.press("ctrl+j")
-        await stage.sees("◍ cmac by", "mac.bin")
+        await stage.sees("✓ cmac by", "mac.bin")
         assert (tmp_path / "mac.bin").exists()
 
 
 async def test_what_speaks_against_a_key_stands_beside_it() -> None:
     async with opened(World([aes("leaky", extractable=True), aes("fine")]), size=(120, 40)) as stage:
         await stage.press("K")
-        await stage.sees_line("leaky", "✖ KY-01")
+        await stage.sees_line("leaky", "× KY-01")
         await stage.sees("KY-01  is extractable")
         assert "KY-" not in stage.line("fine")
 

@@ -25,19 +25,19 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
     world = _unclaimed()
     async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("! 2  save CSR", "next")
+        await stage.sees_line("▲ 2  save CSR", "next")
         await stage.pilot.press("enter")
         await stage.sees("changes are not allowed; type :arm")
         await stage.enter("arm")
         await _step(stage, "cluster init csr")
-        await stage.sees_line("◍ 2  save CSR", "SHA-256")
-        await stage.sees_line("! 3  verify the hardware", "next")
+        await stage.sees_line("✓ 2  save CSR", "SHA-256")
+        await stage.sees_line("▲ 3  verify the hardware", "next")
         await _step(stage, "cluster init verify")
-        await stage.sees_line("● 3  verify the hardware", "both chains are valid")
+        await stage.sees_line("✓ 3  verify the hardware", "both chains are valid")
         await _step(stage, "cluster init sign")
-        await stage.sees_line("◍ 4  sign the CSR", "by ")
+        await stage.sees_line("✓ 4  sign the CSR", "by ")
         await stage.press("escape", "I")
-        await stage.sees_line("! 5  initialize the cluster", "next")
+        await stage.sees_line("▲ 5  initialize the cluster", "next")
         await stage.sees("certificate, SHA-256", "trust anchor, SHA-256")
         await stage.pilot.resize_terminal(80, 24)
         await stage.sees_line("… ", "more lines: ] scrolls down")
@@ -53,8 +53,8 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
 async def test_claimed_and_not_activated_is_critical() -> None:
     async with opened(_unclaimed(ClusterState.INITIALIZED), size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("✖ cluster-", "INITIALIZED", "not activated")
-        await stage.sees_line("✖ 6  set the first admin's password", "this state is not safe")
+        await stage.sees_line("× cluster-", "INITIALIZED", "not activated")
+        await stage.sees_line("× 6  set the first admin's password", "this state is not safe")
 
 
 async def test_unverified_hardware_stays_unverified() -> None:
@@ -62,7 +62,7 @@ async def test_unverified_hardware_stays_unverified() -> None:
     world.ceremonies.remembered[CLUSTER] = Initialization(cluster_id=CLUSTER, csr_sha256="ab" * 32, unverified="a test")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("! 3  verify the hardware", "UNVERIFIED: a test")
+        await stage.sees_line("▲ 3  verify the hardware", "UNVERIFIED: a test")
         await stage.sees_line("ACTIVE: initialized and activated")
         await stage.misses("A lost password cannot be recovered")
 
@@ -70,7 +70,7 @@ async def test_unverified_hardware_stays_unverified() -> None:
 async def test_without_an_hsm_the_first_one_is_what_comes_next() -> None:
     async with opened(_unclaimed(hsms=(), certificates=Certificates()), size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("! 1  create the first HSM", "next")
+        await stage.sees_line("▲ 1  create the first HSM", "next")
         await stage.enter("arm")
         await stage.pilot.press("enter")
         await stage.sees("hsm add", "--count=1")
@@ -83,7 +83,7 @@ async def test_a_csr_that_has_changed_stops_everything() -> None:
     )
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("✖ 2  save CSR", "this state is not safe")
+        await stage.sees_line("× 2  save CSR", "this state is not safe")
 
 
 async def _step(stage: Stage, title: str) -> None:

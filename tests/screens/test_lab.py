@@ -14,8 +14,8 @@ async def test_processes_are_shown_with_what_they_suffer_from() -> None:
     world.lab.dead.add(HSMS[1])
     async with opened(world, size=(120, 30)) as stage:
         await stage.press("L")
-        await stage.sees_line(f"◍ {HSMS[0]}", "running", "11.7 MiB")
-        await stage.sees_line(f"✖ {HSMS[1]}", "dead")
+        await stage.sees_line(f"✓ {HSMS[0]}", "running", "11.7 MiB")
+        await stage.sees_line(f"× {HSMS[1]}", "dead")
         await stage.sees("no fault is active")
 
 
@@ -42,8 +42,8 @@ async def test_the_lab_is_drawn_zone_by_zone_with_what_is_wrong_where_it_is_wron
         await stage.settle()
         rows = [line for line in stage.text.splitlines() if " az " in line]
         assert [("┬ az a" in rows[0]), ("├ az b" in rows[1]), ("└ az c" in rows[2])] == [True, True, True]
-        assert "✖ same-vpc net-group" in rows[0]
-        assert f"✖ {HSMS[2]} dead" in rows[2]
+        assert "× same-vpc net-group" in rows[0]
+        assert f"× {HSMS[2]} dead" in rows[2]
         await stage.sees("FAULTS YOU CAN INJECT")
 
 
@@ -90,6 +90,6 @@ async def test_the_journal_is_shown_newest_first() -> None:
         assert "[/x]" in rows[0]
         assert "bob" in rows[0]
         assert "ann" in rows[1]
-        assert ["10 min" in rows[1], "✖ login-refused" in rows[1]] == [True, True]
+        assert ["10 min" in rows[1], "× login-refused" in rows[1]] == [True, True]
         await stage.press("down", "d")
         await stage.sees("record 1: login-refused")

@@ -43,7 +43,7 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
         await stage.pilot.click(offset=(stage.text.index("! 1"), 0))
         await stage.sees("▸ attention", f":replace {HSMS[2]}")
         burst(stage, "\r")
-        await stage.sees(f"▸ {HSMS[2]}", f"✖ {HSMS[2]} is ACTIVE", "not published by hsm2m", "] scrolls down")
+        await stage.sees(f"▸ {HSMS[2]}", f"× {HSMS[2]} is ACTIVE", "not published by hsm2m", "] scrolls down")
         await stage.sees_line("unhealthy", "█", "yes")
         await stage.settle()
         world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]

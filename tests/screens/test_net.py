@@ -36,7 +36,7 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
         await stage.sees_line(f"app1 → {hsm}", "tcp/2223", "REACHABLE")
         await stage.sees_line(" there ")
         await stage.sees_line(" back ")
-        await stage.sees_line("◍ 3 of 3 pairs reachable · from AWS's configuration, not tested; c tests it")
+        await stage.sees_line("✓ 3 of 3 pairs reachable · from AWS's configuration, not tested; c tests it")
 
 
 async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -> None:
@@ -55,10 +55,10 @@ async def test_the_worst_way_is_drawn_first_and_the_others_are_named() -> None:
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()
-        await stage.sees_line("✖ app1", "‹✖›", "2 of 3: NACL_FWD_EGRESS_DENY")
+        await stage.sees_line("× app1", "‹×›", "2 of 3: NACL_FWD_EGRESS_DENY")
         await stage.sees_line("app1 → hsm-2", "BLOCKED")
-        await stage.sees_line("✖ BLOCKED NACL_FWD_EGRESS_DENY", "hsm-3")
-        await stage.sees_line("◍ REACHABLE", "hsm-1")
+        await stage.sees_line("× BLOCKED NACL_FWD_EGRESS_DENY", "hsm-3")
+        await stage.sees_line("✓ REACHABLE", "hsm-1")
         await stage.press("h", "h")
         await stage.sees_line("app1 → hsm-1", "REACHABLE")
 

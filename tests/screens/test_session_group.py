@@ -85,7 +85,7 @@ async def test_a_region_that_could_not_be_read_is_a_row_and_hides_nobody(tmp_pat
     error = Unreachable("cloudhsm:DescribeClusters", "no answer", "r tries again")
     dead = _region("sandbox", replace(PROD, region="eu-west-1"), tmp_path, error)[1]
     async with staged(prod, others=[dead]) as stage:
-        await stage.sees_line("▒ prod/eu-west-1", "could not be read", "no answer")
+        await stage.sees_line("? prod/eu-west-1", "could not be read", "no answer")
         await stage.sees_line("payments", "use1", "3/3")
         await stage.sees_line("1 of 2 regions read")
         await stage.misses("nothing needs attention in")
@@ -94,7 +94,7 @@ async def test_a_region_that_could_not_be_read_is_a_row_and_hides_nobody(tmp_pat
 async def test_a_context_that_makes_no_sense_is_a_row_too(tmp_path: Path) -> None:
     broken = UnopenedContext("old", Conflict("context old", "its profile is gone", "hsmctl config check"))
     async with staged(_region("payments", PROD, tmp_path)[1], closed=[broken]) as stage:
-        await stage.sees_line("▒ old", "its profile is gone")
+        await stage.sees_line("? old", "its profile is gone")
         await stage.sees_line("payments", "3/3")
 
 
@@ -107,7 +107,7 @@ async def test_several_are_named_after_a_command_and_all_regions_by_one_word(tmp
         await stage.settle()
         await stage.sees_line("payments", "prod")
         await stage.sees_line("sandbox", "staging")
-        await stage.sees_line("▒ nowhere", "context nowhere")
+        await stage.sees_line("? nowhere", "context nowhere")
         await _on(stage, "payments")
         await stage.enter("region all")
         await stage.settle()

@@ -23,12 +23,12 @@ async def test_a_missing_key_is_the_first_row_with_a_cross_under_its_replica() -
     world.tokens.held[HSMS[1]].pop(3)
     async with opened(world) as stage:
         await stage.press("s")
-        await stage.sees_line("✖ missing", f"02 {HSMS[1]}")
+        await stage.sees_line("× missing", f"02 {HSMS[1]}")
         await stage.sees("Do not delete any copy")
         lines = stage.text.splitlines()
         head = next(number for number, line in enumerate(lines) if "COPIES" in line)
         assert "db-kek-003" in lines[head + 1]
-        assert lines[head + 1].index("✖", 5) == lines[head].index("hsm…bbbb")
+        assert lines[head + 1].index("×", 5) == lines[head].index("hsm…bbbb")
         assert "2/3" in lines[head + 1]
         assert "4 keys agree, unproven" in lines[head + 2]
 
@@ -42,7 +42,7 @@ async def test_other_material_is_shown_side_by_side() -> None:
         await stage.press("s")
         await stage.sees_line("≠ different", "abcdef")
         await stage.sees_line("≠ different", HSMS[2])
-        await stage.sees_line("◍ reported", key.material.digest.hex())
+        await stage.sees_line("✓ reported", key.material.digest.hex())
 
 
 async def test_other_attributes_are_named() -> None:
@@ -58,7 +58,7 @@ async def test_an_unreadable_replica_is_a_loud_column() -> None:
     world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "no answer", "hsmctl lab status")
     async with opened(world) as stage:
         await stage.press("s")
-        await stage.sees_line("5 keys agree", "▒")
+        await stage.sees_line("5 keys agree", "?")
         await stage.sees_line("5 keys agree", "2/3")
         await stage.sees_line("incomplete")
 
@@ -69,7 +69,7 @@ async def test_a_replica_that_hangs_delays_only_its_own_column() -> None:
     async with opened(world, settled=False) as stage:
         await stage.sees("3/3")
         await stage.pilot.press("s")
-        await stage.sees_line("◍ 5 keys agree", "2/3  ◍", "◌")
+        await stage.sees_line("✓ 5 keys agree", "2/3  ✓", "●")
         await stage.sees("so far")
         await stage.misses("in sync")
         answer.set()
@@ -114,7 +114,7 @@ async def test_thirty_two_replicas_are_numbered_and_fit_eighty_columns() -> None
         await stage.press("s")
         await stage.sees("00000000 01111111 11122222 22222333")
         await stage.sees("12345678 90123456 78901234 56789012")
-        await stage.sees_line("db-kek-004", "◍✖◍◍◍◍◍◍")
+        await stage.sees_line("db-kek-004", "✓×✓✓✓✓✓✓")
         await stage.sees_line("missing", f"18 {hsms[17].hsm_id}")
         await stage.sees("31 replicas: 01–17, 19–32")
 
@@ -133,15 +133,15 @@ async def test_what_was_accused_before_stays_accused_while_it_is_asked_again_and
     world.tokens.held[HSMS[1]].pop(3)
     async with opened(world) as stage:
         await stage.press("s")
-        await stage.sees_line("✖ db-kek-003", "2/3")
+        await stage.sees_line("× db-kek-003", "2/3")
         world.tokens.held[HSMS[1]].pop(0)
         world.tokens = stage.app.session.connection.tokens = SlowTokens(world.tokens.held, HSMS[2], answer)
         await stage.pilot.press("c")
-        await stage.sees_line("✖ db-kek-003", "2/3")
-        await stage.sees_line("◌ db-kek-000")
+        await stage.sees_line("× db-kek-003", "2/3")
+        await stage.sees_line("● db-kek-000")
         answer.set()
         await stage.settle()
-        await stage.sees_line("✖ db-kek-000", "2/3")
+        await stage.sees_line("× db-kek-000", "2/3")
 
 
 async def test_checks_before_are_told_replica_by_replica() -> None:
@@ -155,8 +155,8 @@ async def test_checks_before_are_told_replica_by_replica() -> None:
         await stage.press("c")
         await stage.sees_line("OK in 1 of 3 checks since 02:10 UTC", "failing for 4 min")
         await stage.press("down")
-        await stage.sees_line(f"02 ✖ {HSMS[1]}", "▁██")
-        await stage.sees_line(f"01 ◍ {HSMS[0]}", "▁▁▁")
+        await stage.sees_line(f"02 × {HSMS[1]}", "▁██")
+        await stage.sees_line(f"01 ✓ {HSMS[0]}", "▁▁▁")
 
 
 async def test_a_cluster_is_held_and_released_with_a_reason(tmp_path: Path) -> None:
@@ -165,7 +165,7 @@ async def test_a_cluster_is_held_and_released_with_a_reason(tmp_path: Path) -> N
         await stage.enter("hold db-kek is on one HSM only")
         await stage.sees("on hold by", "db-kek is on one HSM only")
         await stage.press("escape", "escape")
-        await stage.sees_line("! lab", "nothing can be deleted: db-kek")
+        await stage.sees_line("▲ lab", "nothing can be deleted: db-kek")
         await stage.enter("arm")
         await stage.enter("cluster lab")
         await stage.enter("release all keys are everywhere")

@@ -144,7 +144,7 @@ def test_blanks_join_what_they_follow_but_never_spread_a_loud_sign() -> None:
         ("a  ", TextRole.GOOD),
         ("b", TextRole.PLAIN),
     ]
-    assert list(merge_spans([("▒", TextRole.LOUD), ("  ", TextRole.PLAIN)])) == [
-        ("▒", TextRole.LOUD),
+    assert list(merge_spans([("?", TextRole.LOUD), ("  ", TextRole.PLAIN)])) == [
+        ("?", TextRole.LOUD),
         ("  ", TextRole.PLAIN),
     ]

@@ -42,4 +42,4 @@ async def test_working_alone_is_no_failure():
     async with opened() as stage:
         await stage.enter("team")
         await stage.sees("on this machine only", "s3://BUCKET/PREFIX")
-        assert "▒" not in stage.text
+        assert "? " not in stage.line("on this machine only")

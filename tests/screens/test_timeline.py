@@ -27,7 +27,7 @@ def _world() -> World:
 async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
     async with opened(_world(), size=(120, 40)) as stage:
         await stage.press("t")
-        await stage.sees_line("! 11-23 02:05:00", "cloudtrail", "alice", "DeleteHsm")
+        await stage.sees_line("▲ 11-23 02:05:00", "cloudtrail", "alice", "DeleteHsm")
         rows = [line for line in stage.text.splitlines() if "11-23 02:0" in line and "cloudtrail" in line]
         assert ["DeleteHsm" in row for row in rows] == [True, False]
         await stage.sees("2 events from", "1 session event hidden")
@@ -58,8 +58,8 @@ async def test_silence_of_what_could_not_be_read_is_no_silence() -> None:
     world.audit.errors[""] = Unreachable("logs", "no answer", "try again")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("t")
-        await stage.sees_line("◐ 2 events from")
-        await stage.sees_line("▒ UNKNOWN: audit log", "no answer")
+        await stage.sees_line("▲ 2 events from")
+        await stage.sees_line("? UNKNOWN: audit log", "no answer")
 
 
 async def test_it_is_cut_to_a_time_and_an_odd_time_is_refused() -> None:

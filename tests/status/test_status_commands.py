@@ -36,9 +36,9 @@ def status(here: World, *words: str, folder: Path = SCRATCH) -> Ran:
 def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
     ran = status(world())
     assert ran.code == ExitCode.OK
-    assert ran.out.splitlines()[0] == "◍ no problems on 1 cluster"
+    assert ran.out.splitlines()[0] == "✓ no problems on 1 cluster"
     row = ran.out.splitlines()[3]
-    assert all(part in row for part in ("ACTIVE", "3/3 a1 b1 c1", "◔ 5", "◍ 4 h"))
+    assert all(part in row for part in ("ACTIVE", "3/3 a1 b1 c1", "✓ 5", "✓ 4 h"))
 
 
 def test_the_worst_cluster_is_first_with_reason_and_next_step() -> None:
@@ -47,11 +47,11 @@ def test_the_worst_cluster_is_first_with_reason_and_next_step() -> None:
     here.estate.stores_error = Denied("kms:DescribeCustomKeyStores denied", "no policy", "have it allowed")
     ran = status(here, "--max-age", "1h")
     assert ran.code == ExitCode.NO
-    assert ran.out.splitlines()[0] == "✖ 2 critical, 1 unknown on 1 cluster"
+    assert ran.out.splitlines()[0] == "× 2 critical, 1 unknown on 1 cluster"
     problems = ran.out.splitlines()[6:9]
     assert "hsm-bbbbbbbbbbb reports that it is unhealthy" in problems[0]
     assert "the newest backup is 4 h old, the maximum is 1 h" in problems[1]
-    assert problems[2].startswith("▒  kms     –")
+    assert problems[2].startswith("?  kms     –")
     assert "next: have it allowed" in ran.out
 
 
@@ -61,7 +61,7 @@ def test_a_failed_source_only_makes_the_answer_partial() -> None:
     ran = status(here)
     assert ran.code == ExitCode.PARTIAL
     assert "unknown on 1 cluster" in ran.out
-    assert "◍ 4 h" in ran.out
+    assert "✓ 4 h" in ran.out
 
 
 def test_monitoring_gets_one_line() -> None:
@@ -134,7 +134,7 @@ def test_an_account_without_clusters_has_no_problems() -> None:
     here = world()
     here.plane.held.clear()
     ran = status(here)
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "◍ no problems on 0 clusters")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "✓ no problems on 0 clusters")
 
 
 def test_another_account_than_the_contexts_is_denied() -> None:

@@ -47,7 +47,7 @@ def test_canaries_are_made_seen_everywhere_and_gone(fly: Fly) -> None:
     ran = fly(world, "--count", "3")
 
     assert ran.code == ExitCode.OK
-    assert ran.out.startswith("● 3 test keys created; on every HSM within 0.0 s\n")
+    assert ran.out.startswith("✓ 3 test keys created; on every HSM within 0.0 s\n")
     assert [line.split()[1] for line in ran.out.splitlines() if line.startswith(LABEL)] == list(HSMS)
     assert canaries(world) == []
     assert kinds(world) == ["canary-intended", "canary-gone"] * 3

@@ -46,13 +46,13 @@ def proved() -> World:
 @pytest.mark.parametrize(
     ("world", "code", "words", "nagios", "line"),
     [
-        (missing(), 1, "✖ not in sync: 1 key differs", 2, "CRITICAL - not in sync: 1 key differs: db-kek-003 missing"),
+        (missing(), 1, "× not in sync: 1 key differs", 2, "CRITICAL - not in sync: 1 key differs: db-kek-003 missing"),
         (attributes(), 1, "~ attributes differ: 1 key differs", 1, "WARNING - attributes differ"),
-        (unreadable(HSMS[0]), 6, "▒ incomplete: 1 of 3 replicas not readable", 1, "WARNING - incomplete: 1 of 3"),
-        (unreadable(*HSMS), 3, "▒ unknown: 3 of 3 replicas not readable", 3, "UNKNOWN - unknown: 3 of 3"),
-        (unreadable(*HSMS, error=Denied), 4, "▒ unknown: 3 of 3", 3, "UNKNOWN - unknown: 3 of 3"),
-        (World(), 0, "◍ no difference seen (0 proved, 5 unproven)", 0, "OK - no difference seen (0 proved, 5"),
-        (proved(), 0, "● in sync", 0, "OK - in sync"),
+        (unreadable(HSMS[0]), 6, "? incomplete: 1 of 3 replicas not readable", 1, "WARNING - incomplete: 1 of 3"),
+        (unreadable(*HSMS), 3, "? unknown: 3 of 3 replicas not readable", 3, "UNKNOWN - unknown: 3 of 3"),
+        (unreadable(*HSMS, error=Denied), 4, "? unknown: 3 of 3", 3, "UNKNOWN - unknown: 3 of 3"),
+        (World(), 0, "✓ no difference seen (0 proved, 5 unproven)", 0, "OK - no difference seen (0 proved, 5"),
+        (proved(), 0, "✓ in sync", 0, "OK - in sync"),
     ],
     ids=["missing", "attributes", "incomplete", "unknown", "denied", "unproven", "proved"],
 )
@@ -70,7 +70,7 @@ def test_each_verdict_has_its_words_and_codes(world: World, code: int, words: st
 
 def test_the_missing_key_and_its_hsm_are_named_everywhere() -> None:
     table = hsmctl(missing(), "sync", "check").out
-    assert "✖  db-kek-003  AES-256  secret-key  missing on hsm-bbbbbbbbbbb" in table
+    assert "×  db-kek-003  AES-256  secret-key  missing on hsm-bbbbbbbbbbb" in table
     difference = hsmctl(missing(), "sync", "check", "-o", "json").document["data"]["differences"]
     assert [(each["label"], each["cells"][HSMS[1]]) for each in difference] == [("db-kek-003", "missing")]
     assert hsmctl(missing(), "sync", "check", "-o", "name").out == "db-kek-003\n"
@@ -86,7 +86,7 @@ def test_a_monitoring_line_names_three_keys_and_counts_the_rest() -> None:
 
 
 def test_an_unreadable_replica_is_named_with_its_reason() -> None:
-    assert f"▒  {HSMS[0]}  eu-central-1a     –  no answer in 10 s" in hsmctl(unreadable(HSMS[0]), "sync", "check").out
+    assert f"?  {HSMS[0]}  eu-central-1a     –  no answer in 10 s" in hsmctl(unreadable(HSMS[0]), "sync", "check").out
 
 
 def test_another_account_is_denied_before_any_hsm_is_asked() -> None:
@@ -119,7 +119,7 @@ def test_requiring_proof_or_scope_makes_agreement_partial() -> None:
     half = proved()
     half.tokens.hidden = 3
     told = hsmctl(half, "sync", "check")
-    assert told.out.startswith("◍ visible keys agree")
+    assert told.out.startswith("✓ visible keys agree")
     assert told.err == "warning: 3 objects not visible to crypto_user: unproven\n"
     document = hsmctl(half, "sync", "check", "-o", "json").document
     assert document["warnings"] == ["3 objects not visible to crypto_user: unproven"]
@@ -129,13 +129,13 @@ def test_requiring_proof_or_scope_makes_agreement_partial() -> None:
 
 def test_keys_that_prove_themselves_are_in_sync_and_those_that_do_not_are_named_with_the_reason() -> None:
     world = World()
-    assert hsmctl(world, "sync", "check", "--deep", "--require", "proved").out.startswith("● in sync\n")
+    assert hsmctl(world, "sync", "check", "--deep", "--require", "proved").out.startswith("✓ in sync\n")
     assert len(world.tokens.used) == len(world.keys) * len(HSMS)
 
     world.tokens.answers["", "db-kek-001"] = Proof(ProofKind.NONE, reason="it can only unwrap")
     told = hsmctl(world, "sync", "check", "--deep")
     assert told.code == ExitCode.OK
-    assert told.out.startswith("◍ no difference seen (4 proved, 1 unproven)\n")
+    assert told.out.startswith("✓ no difference seen (4 proved, 1 unproven)\n")
     assert "\n  1 unproven: it can only unwrap\n" in told.out
     assert "db-kek-001" not in told.out
     assert (
@@ -174,7 +174,7 @@ def test_outside_the_lab_keys_are_used_only_by_permission_and_on_demand() -> Non
     assert world.tokens.used == []
 
     told = hsmctl(world, "sync", "check", "--deep", "--yes", context=onprem("db-kek-00[01]", "app-*"))
-    assert told.out.startswith("◍ no difference seen (2 proved, 3 unproven)\n")
+    assert told.out.startswith("✓ no difference seen (2 proved, 3 unproven)\n")
     assert "  3 unproven: deep_allow does not name it\n" in told.out
     assert {label for _, label in world.tokens.used} == {b"db-kek-000", b"db-kek-001"}
 
@@ -216,8 +216,8 @@ def test_a_deadline_is_a_time(deadline: str) -> None:
 def test_too_few_copies_fail_the_check_though_nothing_differs() -> None:
     told = hsmctl(World(), "sync", "check", "--min-copies", "4")
     assert told.code == ExitCode.NO
-    assert told.out.startswith("◍ no difference seen (0 proved, 5 unproven); 5 keys on fewer than 4 replicas\n")
-    assert "!  db-kek-000  secret-key       3" in told.out
+    assert told.out.startswith("✓ no difference seen (0 proved, 5 unproven); 5 keys on fewer than 4 replicas\n")
+    assert "▲  db-kek-000  secret-key       3" in told.out
     assert hsmctl(World(), "sync", "check", "--min-copies", "3").code == ExitCode.OK
     assert hsmctl(World(), "sync", "check", "--min-copies", "4", "-o", "nagios").code == 2
     assert hsmctl(unreadable(HSMS[0]), "sync", "check", "--min-copies", "3").code == ExitCode.PARTIAL
@@ -230,8 +230,8 @@ def test_a_key_that_is_gone_everywhere_is_found_by_the_baseline(tmp_path: Path) 
 
     told = hsmctl(World(keys=seed_keys(4)), "sync", "check", "--baseline", file)
     assert told.code == ExitCode.NO
-    assert told.out.startswith("◍ no difference seen (0 proved, 4 unproven); since the baseline 1 gone, 0 changed\n")
-    assert "✖ db-kek-004 (secret-key) is gone" in told.out
+    assert told.out.startswith("✓ no difference seen (0 proved, 4 unproven); since the baseline 1 gone, 0 changed\n")
+    assert "× db-kek-004 (secret-key) is gone" in told.out
     document = hsmctl(World(keys=seed_keys(6)), "sync", "check", "--baseline", file, "-o", "json").document
     assert document["data"]["baseline"]["new"] == 1
     assert hsmctl(World(keys=seed_keys(4)), "sync", "check", "--baseline", file, "-o", "nagios").code == 2

@@ -52,7 +52,7 @@ def test_a_real_cluster_is_asked_at_every_level_and_called_reported() -> None:
     ran = check(world())
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines() == [
-        "◍ no difference seen (reported, not proved)",
+        "✓ no difference seen (reported, not proved)",
         "  3 ACTIVE HSMs; app1 is connected to 3; 3 users; 5 keys seen as crypto_user",
         "  2 AWS requests",
     ]
@@ -76,7 +76,7 @@ def test_keys_that_the_user_does_not_see_are_said_and_may_be_demanded() -> None:
     ran = check(world(2), "--require-scope", "full")
     assert ran.code == ExitCode.PARTIAL
     assert "the HSMs report 5 token keys; 3 not visible: unproven" in ran.out
-    assert ran.out.startswith("◍ visible keys agree (reported, not proved)\n")
+    assert ran.out.startswith("✓ visible keys agree (reported, not proved)\n")
     assert check(world(2), "-o", "nagios").out.startswith("SYNC OK - visible keys agree (reported, not proved)")
     assert check(world(5), "--require-scope", "full").code == ExitCode.OK
 
@@ -86,7 +86,7 @@ def test_drift_of_users_and_keys_has_its_repair_and_its_grade() -> None:
     del made.consoles.cluster.users[HSMS[0]]["app_user"]
     made.consoles.cluster.keys = (replace(keys(1)[0], coverage="inconsistent"), *keys(5)[1:])
     ran = check(made)
-    assert (ran.code, "✖ not in sync: 2 findings" in ran.out) == (ExitCode.NO, True)
+    assert (ran.code, "× not in sync: 2 findings" in ran.out) == (ExitCode.NO, True)
     assert "repair: hsmctl user repair app_user" in ran.out
     nagios = check(made, "-o", "nagios")
     assert nagios.code == 2
@@ -106,7 +106,7 @@ def test_a_client_host_that_is_gone_leaves_the_counts() -> None:
     made = world()
     made.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     ran = check(made)
-    assert (ran.code, "▒ unknown: 1 thing not seen" in ran.out) == (ExitCode.UNKNOWN, True)
+    assert (ran.code, "? unknown: 1 thing not seen" in ran.out) == (ExitCode.UNKNOWN, True)
     made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
     assert check(made).code == ExitCode.NO
     assert check(made, "--via", "control").code == ExitCode.NO
@@ -235,4 +235,4 @@ def test_a_watch_judges_a_real_cluster_as_a_check_does() -> None:
         ("finding", "user crypto_user", "drift"),
         ("finding", "connection login", "unseen"),
     ]
-    assert "✖" in hsmctl(made, "sync", "watch", "--count", "1", "-o", "table", context=PROD).out
+    assert "×" in hsmctl(made, "sync", "watch", "--count", "1", "-o", "table", context=PROD).out

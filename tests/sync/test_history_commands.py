@@ -34,7 +34,7 @@ def test_checks_are_listed_and_summed_up() -> None:
         ["no", "difference", "seen"],
     ]
     told = hsmctl(world, "sync", "report", CLUSTER).out
-    assert f"◍ {CLUSTER}: OK in 2 of 3 checks since" in told
+    assert f"✓ {CLUSTER}: OK in 2 of 3 checks since" in told
     assert "1 earlier problem: median 2 min, longest 2 min" in told
     assert f"{HSMS[1]}  ▁█▁" in told
     assert hsmctl(world, "sync", "report", "cluster-other").code == ExitCode.CONFLICT

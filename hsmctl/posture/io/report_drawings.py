@@ -11,7 +11,7 @@ from hsmctl.posture.io.html_elements import tag
 from hsmctl.posture.rules.observation import PostureOutcome
 
 SYMBOLS: Mapping[str, str] = {
-    PostureOutcome.BROKEN: "✖",
+    PostureOutcome.BROKEN: "×",
     PostureOutcome.UNKNOWN: "?",
     PostureOutcome.WAIVED: "~",
     PostureOutcome.KEPT: "✓",
@@ -75,7 +75,7 @@ def _box(hsm: Hsm, place: int, top: int) -> Element:
         "g",
         tag("rect", x=left + 1, y=top + 1, width=_BOX_WIDTH - 2, height=_BOX_HEIGHT - 2, rx=4, fill="none", **line),
         tag("text", hsm.hsm_id, x=left + 8, y=top + 16),
-        tag("text", f"{'✓' if works else '✖'} {hsm.state.upper()} {hsm.address or ''}", x=left + 8, y=top + 32),
+        tag("text", f"{'✓' if works else '×'} {hsm.state.upper()} {hsm.address or ''}", x=left + 8, y=top + 32),
     )
 
 
