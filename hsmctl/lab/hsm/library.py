@@ -348,8 +348,11 @@ class Library:
         return complete
 
     def _check_available(self, session: int, key: int) -> None:
-        """The key availability check, which does not apply to session keys."""
-        if self._lacks_second_hsm() and self._softhsm.read(session, key, Cka.TOKEN) == YES:
+        """The key availability check. It does not apply to session keys, or to KMS, which has a client of its own."""
+        if not self._lacks_second_hsm() or self._softhsm.read(session, key, Cka.TOKEN) != YES:
+            return
+        kms = self._record.tokens.get("kmsuser")
+        if kms is None or kms.slot != self._slots[session]:
             raise Failed(Ckr.FUNCTION_FAILED)
 
     def _lacks_second_hsm(self) -> bool:
