@@ -130,7 +130,7 @@ class ObjectReader:
             if values[name] is None:
                 values[name] = self._read_single(handle, _CKA_VALUE if name == "value" else _VALUES[name])
         modulus = values["modulus"]
-        return {
+        listed = {
             "class": object_class,
             "key_type": key_type,
             "id": (values["id"] or b"").hex(),
@@ -141,6 +141,9 @@ class ObjectReader:
             "unknown": unknown,
             "material": (parts and _public_digest(kind, [values[name] for name in parts])) or _check_value(values),
         }
+        if values["ec_params"] and (hint := _pair_hint(object_class, values)):
+            listed["pair_hint"] = hint["digest"]
+        return listed
 
     def _fill_buffer(self, handle: int) -> bool:
         """Fill the buffer with the object's attributes, if necessary one by one; False if the object is gone."""
@@ -216,6 +219,13 @@ def _public_digest(kind: str, parts: list[bytes | None]) -> dict[str, str] | Non
     """The fingerprint of the public parts, if they are complete."""
     whole = [usual_encoding(part) for part in parts if part]
     return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()} if len(whole) == len(parts) else None
+
+
+def _pair_hint(object_class: int | None, values: Mapping[str, bytes | None]) -> dict[str, str] | None:
+    """The fingerprint of a pair's other half: CloudHSM shows the point and the check value on both."""
+    if object_class != _CKO_PRIVATE_KEY:
+        return _check_value(values)
+    return _public_digest("public", [values["ec_point"]]) if values["ec_point"] else None
 
 
 def _check_value(values: Mapping[str, bytes | None]) -> dict[str, str] | None:

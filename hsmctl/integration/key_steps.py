@@ -24,8 +24,9 @@ from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, chec
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
 from hsmctl.key.certificates import CertificateIssuer, KeyCertificates
-from hsmctl.key.io.certificates import alternative_names, parse_subject
+from hsmctl.key.io.certificates import alternative_names
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.issuing import CertificateOrder
 from hsmctl.token.rules.key import Key, ObjectClass, text

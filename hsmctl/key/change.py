@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Backup
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Reader, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -29,12 +30,13 @@ from hsmctl.key.rules.change_steps import (
     QUARANTINE,
     ChangedToken,
     ChangeInputs,
+    Disabled,
     KeyAction,
     TokenInputs,
     attributes_of_inputs,
     change_step,
     delete_step,
-    disabled_record,
+    disabled_keys,
     identity_after,
     is_only_unwrapper,
     key_inputs,
@@ -46,6 +48,7 @@ from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris, uri_of
 from hsmctl.token.rules.replica import Replica
@@ -108,8 +111,14 @@ class KeyChange(Service):
         uri = exact_uris(keys)
         steps = tuple(delete_step(key, at, uri(key)) for key in chosen)
         held = (self._not_on_hold(scope.cluster_id),) if scope.cluster_id else ()
-        must = (*held, *(self._disabled_long_enough(key, uri(key), at, now) for key in chosen))
-        warnings = (*self._backup_warnings(scope, keys, chosen), *import_warnings(self.journal.records(), chosen))
+        records = list(self.journal.records())
+        disabled = disabled_keys(records, at.identity)
+        must = (*held, *(self._disabled_long_enough(key, uri(key), disabled(key), now) for key in chosen))
+        warnings = (
+            *self._backup_warnings(scope, keys, chosen),
+            *import_warnings(records, chosen),
+            _remaining_halves(keys, gone, uri),
+        )
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
@@ -142,9 +151,9 @@ class KeyChange(Service):
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
         """
         replica, at, keys, chosen = self._chosen(scope, choose, seconds)
-        steps, uri = [], exact_uris(keys)
+        steps, uri, disabled = [], exact_uris(keys), disabled_keys(self.journal.records(), at.identity)
         for key in chosen:
-            known = disabled_record(self.journal.records(), key, at.identity)
+            known = disabled(key)
             if known is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
@@ -241,12 +250,11 @@ class KeyChange(Service):
             hold = Failed(error)
         return replace(no_hold(cluster_id, hold), inputs=_HoldInputs(cluster_id=cluster_id).stored())
 
-    def _disabled_long_enough(self, key: Key, uri: str, at: ChangedToken, now: str) -> Precondition:
+    def _disabled_long_enough(self, key: Key, uri: str, known: Disabled | None, now: str) -> Precondition:
         """Whether the key has been disabled for a week."""
         what = f"{uri} disabled for {QUARANTINE.days} days"
         if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
             return Precondition(what=f"{uri} has no secret value", holds=True)
-        known = disabled_record(self.journal.records(), key, at.identity)
         if known and not key.attributes & {*USES} and self.clock.now() - known.at >= QUARANTINE:
             return Precondition(what=what, holds=True, why=f"since {known.at:%Y-%m-%d %H:%M} UTC")
         why = (
@@ -315,6 +323,14 @@ class KeyChange(Service):
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             listed = token.objects.find({"label": identity.label, "id": identity.key_id})
         return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
+
+
+def _remaining_halves(keys: Sequence[Key], gone: set[Key], uri: Callable[[Key], str]) -> str:
+    """A warning if the public keys of deleted private keys remain."""
+    left = [each for group in group_pairs(keys) if group.key in gone for each in group.public if each not in gone]
+    if len(left) == 1:
+        return f"the public key {left[0].identity} remains; to delete it: hsmctl key delete {shell_word(uri(left[0]))}"
+    return f"the public keys of {len(left)} pairs remain" if left else ""
 
 
 def _count_or_name(keys: Sequence[Key]) -> str:

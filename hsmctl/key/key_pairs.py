@@ -1,13 +1,14 @@
 """Finds the public key of a private one. Public keys are DER.
 
-An RSA key shows it. For other keys it is in a public object or, after keytool, only in a certificate. A unique id joins
-the two. Where only a label does, or several keys share the id, the private key signs random data to decide.
+An RSA key shows it, and so does an EC key on CloudHSM. For other keys it is in a public object or, after keytool, only
+in a certificate. A unique id joins the two. Otherwise the private key signs random data to decide.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
@@ -20,6 +21,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
+from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs, may_be_pair
 
 
 def known_public_key(token: Token, key: Key) -> bytes:
@@ -42,9 +44,12 @@ def public_key_of(token: Token, key: Key) -> bytes:
     """
     if known := known_public_key(token, key):
         return known
-    candidates = _all_shown(token, named_alike(token, key))
-    if "sign" in key.attributes and (proved := _proved(token, key, candidates)):
-        return proved
+    if "sign" in key.attributes:
+        candidates = (shown_public_key(token, each) for each in _possible_halves(token, key))
+        if proved := _proved(token, key, candidates):
+            return proved
+    elif reported := _reported_public_key(token, key):
+        return reported
     raise _missing(key)
 
 
@@ -56,9 +61,9 @@ def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes
     """
     if known := known_public_key(token, key):
         return known if known in candidates else b""
-    if "sign" not in key.attributes:
-        raise _missing(key)
-    return _proved(token, key, candidates)
+    if "sign" in key.attributes:
+        return _proved(token, key, candidates)
+    return known if (known := public_key_of(token, key)) in candidates else b""
 
 
 def shown_public_key(token: Token, key: Key) -> bytes:
@@ -88,13 +93,32 @@ def _all_shown(token: Token, keys: Sequence[Key]) -> list[bytes]:
     return list(dict.fromkeys(filter(None, (shown_public_key(token, each) for each in keys))))
 
 
-def _proved(token: Token, private: Key, candidates: Sequence[bytes]) -> bytes:
+def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
+    """The objects that may hold a private key's public key, the likely ones first."""
+    yield from named_alike(token, key)
+    groups = group_pairs(token.inventory().keys)
+    yield from (public for each in groups if each.key == key for public in each.public)
+    alone = (each.key for each in groups if each.key.identity.object_class is ObjectClass.PUBLIC)
+    unproved = (public for each in groups if each.joined_by is JoinedBy.LABEL for public in each.public)
+    yield from (each for each in chain(alone, unproved) if may_be_pair(key, each))
 
-    if not any(candidates):
+
+def _reported_public_key(token: Token, key: Key) -> bytes:
+    """The public key that the token's own values join to a key that cannot sign."""
+    _, public, joined_by = group_of(key, token.inventory().keys)
+    is_sure = len(public) == 1 and joined_by in (JoinedBy.PUBLIC_VALUE, JoinedBy.CHECK_VALUE)
+    return shown_public_key(token, public[0]) if is_sure else b""
+
+
+def _proved(token: Token, private: Key, candidates: Iterable[bytes]) -> bytes:
+    """The first public key that verifies a signature of the private key, which is used only if there is one to try."""
+    candidates = filter(None, candidates)
+    if not (first := next(candidates, b"")):
         return b""
+    candidates = chain([first], candidates)
     data = b"hsmctl key pair test " + secrets.token_bytes(32)
     signature = signer(token, private)(data, "", "sha256")
-    fitting = (each for each in candidates if each and signed_by(load_der_public_key(each), data, signature, "sha256"))
+    fitting = (each for each in candidates if signed_by(load_der_public_key(each), data, signature, "sha256"))
     return next(fitting, b"")
 
 
@@ -106,7 +130,7 @@ def named_alike(token: Token, key: Key) -> list[Key]:
 
 
 def _missing(key: Key) -> Conflict:
-    why = "the key does not show it, and no public key or certificate with its id or label is known to be its own"
+    why = "the key does not show it, and no public key or certificate on the token is known to be its own"
     same_id = f" --id {key.identity.key_id.hex()}" if key.identity.key_id else ""
     hint = f"hsmctl key import PUBLIC_KEY_FILE --label {shell_word(text(key.identity.label) or 'NAME')}{same_id}"
     return Conflict(f"the public key of {key.identity} is missing", why, hint)

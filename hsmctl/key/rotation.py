@@ -26,6 +26,7 @@ from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import PAIRED, SIZES, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of, uri_to_type
 from hsmctl.token.rules.replica import Replica
@@ -126,10 +127,8 @@ def _attributes(token: Token, key: Key, kind: KeyKind) -> dict[str, dict[str, bo
     own = _rights(key)
     if kind not in PAIRED:
         return {"secret": own}
-    wanted = {"id": key.identity.key_id} if key.identity.key_id else {"label": key.identity.label}
-    halves = token.objects.find({"class": 2, **wanted})
-    named_alike = [half for half in halves if half.identity.label == key.identity.label]
-    if len(halves := tuple(named_alike) or halves) == 1:
+    halves = group_of(key, token.inventory().keys).public
+    if len(halves) == 1:
         return {"private": own, "public": _rights(halves[0])}
     fitting = (other for use, other in _OTHER_HALF.items() if use in own)
     public = {use: True for use in fitting if all(use in half.attributes for half in halves)}

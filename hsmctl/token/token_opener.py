@@ -15,7 +15,7 @@ from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName, choose
+from hsmctl.token.rules.key_name import KeyName, choose, needs_other_half
 from hsmctl.token.rules.mechanism import UNSUPPORTED, explain_missing
 from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Replica
@@ -170,6 +170,8 @@ def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), w
         unnamed = _keys_of_alias(token, keys)
         if len(unnamed) == 1:
             return unnamed[0]
+    if needs_other_half(name, [key for key in keys if name.fits(key)], classes):
+        keys = token.inventory().keys
     return choose(name, keys, classes, where)
 
 

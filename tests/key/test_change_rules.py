@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.key.rules.change_steps import disabled_record, key_inputs
+from hsmctl.key.rules.change_steps import disabled_keys, key_inputs
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.replica import Replica
 
@@ -17,17 +17,17 @@ def record(kind: str, uses: str = "", **more: str) -> dict[str, str]:
 def test_a_disabled_key_is_recorded_for_each_token() -> None:
     here, there = record("key-disabled", "sign", place="1111"), record("key-disabled", "encrypt", place="2222")
     records = [here, there, record("key-enabled", place="1111")]
-    assert disabled_record(records, KEY, "1111") is None
-    known = disabled_record(records, KEY, "2222")
+    assert disabled_keys(records, "1111")(KEY) is None
+    known = disabled_keys(records, "2222")(KEY)
     assert known is not None
     assert known.uses == ("encrypt",)
 
 
 def test_a_record_without_a_token_applies_to_every_token() -> None:
     records = [record("key-disabled", "sign"), record("key-enabled", place="1111")]
-    assert disabled_record(records, KEY, "1111") is None
-    assert disabled_record(records, KEY, "2222") is not None
-    assert disabled_record([*records, record("key-enabled")], KEY, "2222") is None
+    assert disabled_keys(records, "1111")(KEY) is None
+    assert disabled_keys(records, "2222")(KEY) is not None
+    assert disabled_keys([*records, record("key-enabled")], "2222")(KEY) is None
 
 
 def test_a_token_is_identified_by_cluster_serial_or_name() -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from hsmctl.integration.rules.host import layout_of
 from hsmctl.integration.rules.integration import ENGINES, HsmLibrary, Integration, Product, ServiceKey
+from hsmctl.integration.rules.java import register_key
 from hsmctl.integration.rules.openssl import key_source
 
 
@@ -38,13 +39,9 @@ def bare_tests(integration: Integration) -> Iterator[HostCommand]:
 
 
 def key_store_commands(integration: Integration) -> Iterator[HostCommand]:
-    """Fill the key store file of AWS's JCE provider. keytool refuses an empty file, so it writes a new one first."""
+    """Fill the key store file of AWS's JCE provider."""
     for key in integration.keys if integration.library is HsmLibrary.CLOUDHSM_JCE else ():
-        script = (
-            'new=$(mktemp -d) && trap \'rm -r "$new"\' EXIT && KEYSTORE="$new/keystore" "$0/keytool" '
-            '-importcert -noprompt -alias "$1" -file "$0/rsa.crt" && cat "$new/keystore" > "$0/keystore"'
-        )
-        yield HostCommand("keytool -importcert", ("sh", "-c", script, integration.path(), key.label), integration.user)
+        yield HostCommand("java Register.java", register_key(integration, key), integration.user)
 
 
 def service_commands(integration: Integration, verb: str) -> Iterator[HostCommand]:

@@ -15,6 +15,35 @@ _FROM_ENVIRONMENT = (
 )
 """Lets server.xml name a variable instead of the PIN."""
 _TOPIC = "configuration"
+_REGISTER_SOURCE = """
+import java.io.*;
+import java.security.*;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateFactory;
+
+class Register {
+    public static void main(String[] words) throws Exception {
+        String label = words[0];
+        char[] password = System.getenv("KEYSTORE_PASSWORD").toCharArray();
+        KeyStore store = KeyStore.getInstance("CLOUDHSM");
+        store.load(null, null);
+        Key key = store.getKey(label, null);
+        if (!(key instanceof PrivateKey)) {
+            throw new KeyStoreException("the provider finds no private key with the label " + label);
+        }
+        try (InputStream in = new FileInputStream(words[1]); OutputStream out = new FileOutputStream(words[2])) {
+            var chain = CertificateFactory.getInstance("X.509").generateCertificates(in);
+            store.setKeyEntry(label, key, password, chain.toArray(new Certificate[0]));
+            store.store(out, password);
+        }
+    }
+}
+"""
+_REGISTER_SCRIPT = (
+    'new=$(mktemp -d) && trap \'rm -r "$new"\' EXIT && printf %s "$3" > "$new/Register.java" && '
+    'tool=$(readlink -f "$(command -v keytool)") && "$0/run" "${tool%keytool}java" "$2" '
+    '"$new/Register.java" "$1" "$0/rsa.crt" "$new/keystore" && cat "$new/keystore" > "$0/keystore"'
+)
 
 
 def java_variables(integration: Integration, pin: str) -> Mapping[str, str]:
@@ -42,6 +71,15 @@ def java_parts(integration: Integration) -> Iterator[FilePart]:
         yield from _tomcat(integration)
 
 
+def register_key(integration: Integration, key: ServiceKey) -> tuple[str, ...]:
+    """The command that writes the key store file of AWS's JCE provider; the key is not exported.
+
+    keytool cannot attach a certificate to a key that it has not generated. That takes `KeyStore.setKeyEntry` with the
+    label as alias (user guide, alternative-keystore_5 and import_working_cert_using_keytool_5).
+    """
+    return ("sh", "-c", _REGISTER_SCRIPT, integration.path(), key.label, _native_path(integration), _REGISTER_SOURCE)
+
+
 def _provider(integration: Integration) -> Iterator[OwnFile]:
     """It is registered last: further up it would take over work that belongs in software."""
     if integration.library is HsmLibrary.SUNPKCS11:
@@ -60,10 +98,13 @@ def _store_options(integration: Integration) -> str:
     if integration.library is HsmLibrary.SUNPKCS11:
         store = "-keystore NONE -storetype PKCS11 -providerName SunPKCS11-hsmctl"
     else:
-        native = f"-J-Djava.library.path={PurePosixPath(integration.module).parent.parent}/lib"
         store = f'-keystore "${{KEYSTORE:-{integration.path("keystore")}}}" -storetype CLOUDHSM'
-        store += f" -J-classpath '-J{_jars(integration)}' {native}"
+        store += f" -J-classpath '-J{_jars(integration)}' -J{_native_path(integration)}"
     return f"{store} -storepass:env KEYSTORE_PASSWORD"
+
+
+def _native_path(integration: Integration) -> str:
+    return f"-Djava.library.path={PurePosixPath(integration.module).parent.parent}/lib"
 
 
 def _jars(integration: Integration) -> str:

@@ -13,47 +13,17 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
-from cryptography.x509.oid import NameOID
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.io.ca_signing import issued, requested
 from hsmctl.cluster.io.certificate_rules import check_anchor
+from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.token.rules.key_data import CertificateFacts, Sign, Subject
 
 E = TypeVar("E", bound=x509.ExtensionType)
-_MORE_ATTRIBUTES = {
-    "EMAILADDRESS": NameOID.EMAIL_ADDRESS,
-    "E": NameOID.EMAIL_ADDRESS,
-    "S": NameOID.STATE_OR_PROVINCE_NAME,
-    "SERIALNUMBER": NameOID.SERIAL_NUMBER,
-    "POSTALCODE": NameOID.POSTAL_CODE,
-    "TITLE": NameOID.TITLE,
-    "GN": NameOID.GIVEN_NAME,
-    "SN": NameOID.SURNAME,
-}
-"""Attributes that OpenSSL, keytool and Windows write, and RFC 4514 does not name."""
 _DNS_NAME = re.compile(r"(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63}", re.ASCII)
 _CLOCK_SKEW = timedelta(minutes=5)
-
-
-def parse_subject(text: str) -> x509.Name:
-    """A name as RFC 4514 writes it, also with blanks, or as OpenSSL's `/O=Example/CN=www`.
-
-    Raises:
-        UsageError: It has another form.
-    """
-    parts = re.findall(r"(?:\\.|[^,])+", text)
-    if text.startswith("/"):
-        fields = reversed(re.findall(r"(?:\\.|[^/])+", text))
-        parts = [re.sub(r'(?<!\\)([,;"<>])', r"\\\1", field.replace("\\/", "/")) for field in fields]
-    pairs = (re.sub(r"(?<!\\) +$", "", part).partition("=") for part in parts)
-    usual = ",".join(name.strip().upper() + equals + value.lstrip() for name, equals, value in pairs)
-    try:
-        return x509.Name.from_rfc4514_string(usual, _MORE_ATTRIBUTES)
-    except ValueError as error:
-        why = str(error) or r"it is not a list of NAME=VALUE (RFC 4514); a comma in a value is written \,"
-        raise UsageError(f"invalid subject {text}", why, "--subject CN=www.example.com,O=Example") from error
 
 
 def alternative_names(hosts: Iterable[str]) -> x509.SubjectAlternativeName:

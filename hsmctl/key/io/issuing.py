@@ -20,10 +20,10 @@ from hsmctl.key.io.certificates import (
     is_authority,
     key_usage,
     new_certificate,
-    parse_subject,
 )
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
 from hsmctl.key.io.public_keys import RSA_PSS_OID
+from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile, IssuedCertificate
 from hsmctl.token.rules.key_data import Sign

@@ -7,7 +7,7 @@ key. When a key is renamed, the journal records both names, so that its earlier 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -158,13 +158,13 @@ def rename_record(key: Key, wanted: Mapping[str, object]) -> dict[str, str]:
     return {**key_inputs(key), **{f"to_{name}": value for name, value in key_inputs(after).items()}}
 
 
-def disabled_record(records: Iterable[Mapping[str, Any]], key: Key, token: str) -> Disabled | None:
-    """When the key was disabled on this token and the uses it had, or None; renames are followed.
+def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[[Key], Disabled | None]:
+    """A function that says when a key was disabled on this token and the uses it had; renames are followed.
 
     The oldest records have no token; they apply to every token.
     """
     known: dict[tuple[Any, ...], Disabled] = {}
-    names = key_inputs(key)
+    names = ("class", "id", "label", "material")
     for record in (each for each in records if each.get("place", token) == token):
         called = tuple(record.get(name) for name in names)
         if record.get("kind") == "key-disabled":
@@ -178,7 +178,7 @@ def disabled_record(records: Iterable[Mapping[str, Any]], key: Key, token: str) 
             # Keep the old name too: an interrupted change may not have been made.
             if called in known:
                 known[after] = known[called]
-    return known.get(tuple(names.values()))
+    return lambda key: known.get(tuple(map(key_inputs(key).get, names)))
 
 
 def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:

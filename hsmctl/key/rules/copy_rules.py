@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -13,7 +13,8 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.cloudhsm import CloudHsm
-from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass, Proof, ProofKind
+from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
+from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.pkcs11_uri import exact_uris, uri_of
@@ -134,22 +135,10 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
 
 
 def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
-    """The public keys with the id and label of the chosen private keys, or with one that no other pair has."""
-    halves: dict[tuple[ObjectClass, object], list[Key]] = defaultdict(list)
-    for key in keys:
-        for name in _pair_names(key.identity):
-            halves[key.identity.object_class, name].append(key)
-    found = []
-    for key in (each for each in chosen if each.identity.object_class is ObjectClass.PRIVATE):
-        own = (name for name in _pair_names(key.identity) if len(halves[ObjectClass.PRIVATE, name]) == 1)
-        found += next(filter(None, (halves[ObjectClass.PUBLIC, name] for name in own)), [])
+    """The public keys of the chosen private keys that are not chosen themselves."""
     known = {key.identity for key in chosen}
+    found = (public for group in group_pairs(keys) if group.key.identity in known for public in group.public)
     return tuple(key for key in dict.fromkeys(found) if key.identity not in known)
-
-
-def _pair_names(identity: Identity) -> list[object]:
-    """What joins the halves of a pair, the most specific first."""
-    return [identity[1:], *(each for each in (("id", identity.key_id), ("label", identity.label)) if each[1])]
 
 
 def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Precondition]:

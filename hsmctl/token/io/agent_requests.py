@@ -217,6 +217,7 @@ def _key(raw: Mapping[str, Any], vendor: str) -> Key:
         (raw["key_type"], raw["bits"], raw["ec_params"]),
         (raw["attributes"], raw["unknown"]),
         (material.get("kind"), material.get("digest"), vendor),
+        raw.get("pair_hint", ""),
     )
     if "proof" not in raw:
         return key
@@ -230,6 +231,7 @@ def _made(
     form: tuple[int | None, int | None, str | None],
     flags: tuple[int, int],
     material: tuple[str | None, str, str],
+    pair_hint: str,
 ) -> Key:
     """Build the key from the fields of a listing."""
     key_type, bits, params = form
@@ -242,6 +244,7 @@ def _made(
         attributes=_attributes(attributes),
         unknown=_attributes(unknown),
         material=_material(material[0], *material[1:]) if material[0] else None,
+        pair_hint=bytes.fromhex(pair_hint),
     )
 
 

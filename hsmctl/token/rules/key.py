@@ -7,7 +7,7 @@ bytes; only `text` converts them for display.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -153,6 +153,8 @@ class Key:
     session: bool = False
     """Whether the key exists in one session only, and so on one HSM."""
     material: Material | None = None
+    pair_hint: bytes = field(default=b"", compare=False)
+    """Of an EC key, the fingerprint that the other half of its pair has, if the token shows it."""
     proof: Proof | None = None
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
 
@@ -167,6 +169,7 @@ class Key:
             unknown=self.unknown,
             session=self.session,
             material=self.material,
+            pair_hint=self.pair_hint,
             proof=proof,
         )
 

@@ -1,17 +1,20 @@
-"""Key names on a command line: a label, `id:HEX`, `fingerprint:HEX`, or a PKCS#11 URI.
+"""Key names on a command line: a label, `id:HEX`, `fingerprint:HEX`, a key-reference, or a PKCS#11 URI.
 
 A name must match exactly one object. If several match, the class that the command needs decides (a private key to sign,
-a public key to verify); otherwise the command fails and lists them.
+a public key to verify); otherwise the command fails and lists them. The name of one half of a pair also stands for the
+other, if a command needs that.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ObjectClass
+from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
 
 _SHOWN = 5
@@ -45,6 +48,17 @@ class KeyName:
                 raise UsageError(f"invalid key name {text}", "the fingerprint is empty", "hsmctl key list -o wide")
             return cls(text=text, uri=Uri(fingerprint=digest.hex()))
         return cls(text=text, uri=Uri(label=text.encode(errors="surrogateescape")))
+
+    @property
+    def reference(self) -> str:
+        """The key-reference that the text may be, as cloudhsm-cli prints it; else empty."""
+        found = re.fullmatch(r"(?:key-reference[=:])?0x([0-9a-f]{1,16})", self.text.lower())
+        return f"0x{found[1]:0>16}" if found else ""
+
+    @property
+    def names_one_half(self) -> bool:
+        """Whether it is a URI with a type, which never stands for the other half of a pair."""
+        return self.text.startswith(SCHEME) and self.uri.object_class is not None
 
     @property
     def template(self) -> Mapping[str, bytes | int]:
@@ -81,9 +95,13 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     """
     fitting = [key for key in keys if name.fits(key)]
     if not fitting:
-        raise Conflict(
-            f"no key {name.text}", f"this user sees no such key on {where or 'the token'}", "hsmctl key list"
-        )
+        why = f"this user sees no such key on {where or 'the token'}"
+        if name.reference:
+            why = f"no key on {where or 'the token'} has this label, and key-references cannot be looked up here"
+        raise Conflict(f"no key {name.text}", why, "hsmctl key list")
+    if needs_other_half(name, fitting, classes):
+        key, public, _ = group_of(fitting[0], keys)
+        fitting = [key, *public]
     if name.uri.is_shared:
         why = "several objects had this class, id, label and fingerprint when it was printed"
         raise Conflict(
@@ -101,6 +119,14 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     if len(serving) > 1:
         raise Conflict(f"{len(serving)} objects match {name.text}", _candidates(serving), "give the URI of one")
     return serving[0]
+
+
+def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[ObjectClass]) -> bool:
+    """Whether a name matches only one half of a pair, and only the other is usable."""
+    if len(fitting) != 1 or name.names_one_half:
+        return False
+    halves, has = {ObjectClass.PRIVATE, ObjectClass.PUBLIC}, fitting[0].identity.object_class
+    return has in halves and halves.intersection(classes) == halves - {has}
 
 
 def _candidates(keys: Sequence[Key]) -> str:

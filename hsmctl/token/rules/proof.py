@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
+from itertools import islice
 
 from hsmctl.base.evidence import Ok
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, is_kms_label, text
+from hsmctl.token.rules.key_pairs import group_pairs, may_be_pair
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 NONCE_BYTES = 32
@@ -150,9 +152,11 @@ def _is_authority(key: Key, certify: Certify) -> bool:
 
 _Halves = Mapping[tuple[bytes | None, bytes | None], Sequence[bytes]]
 """Public points by id and label, by id alone, and by label alone."""
+_MOST_GUESSES = 20
+"""How many public keys are tried for a key that nothing joins to one; each takes a millisecond."""
 
 
-def _public_halves(inventories: Iterable[Inventory], certify: Certify) -> _Halves:
+def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halves:
     """All public points in the inventories."""
     halves: dict[tuple[bytes | None, bytes | None], dict[bytes, None]] = {}
     for inventory in inventories:
@@ -160,7 +164,28 @@ def _public_halves(inventories: Iterable[Inventory], certify: Certify) -> _Halve
             if key.proof is not None and (point := _point(key, certify)):
                 for name in _match_keys(key.identity):
                     halves.setdefault(name, {})[point] = None
+    named = set(halves)
+    for inventory in inventories:
+        for private, public in _differently_named(inventory, named):
+            if point := _point(public, certify):
+                halves.setdefault(_match_keys(private.identity)[0], {})[point] = None
     return {name: tuple(points) for name, points in halves.items()}
+
+
+def _differently_named(inventory: Inventory, named: Container[object]) -> list[tuple[Key, Key]]:
+    """The keys that have signed and whose id and label no public key has, each with those that may be its own."""
+    signed = (
+        key for key in inventory.keys if key.proof and key.proof.kind is ProofKind.SIGNATURE and any(key.identity[1:])
+    )
+    wanted = {key.identity for key in signed if not any(name in named for name in _match_keys(key.identity))}
+    groups = group_pairs(inventory.keys) if wanted else []
+    alone = [each.key for each in groups if each.key.proof and each.key.proof.kind is ProofKind.PUBLIC]
+    return [
+        (key, half)
+        for key, public, _ in groups
+        if key.identity in wanted
+        for half in public or islice((each for each in alone if may_be_pair(key, each)), _MOST_GUESSES)
+    ]
 
 
 def _point(key: Key, certify: Certify) -> bytes | None:
@@ -176,7 +201,9 @@ def _point(key: Key, certify: Certify) -> bytes | None:
 def _match_keys(identity: Identity) -> list[tuple[bytes | None, bytes | None]]:
     """The keys for matching the halves of a pair, the most specific first; an empty id or label matches nothing."""
     key_id, label = identity.key_id or None, identity.label or None
-    return [name for name in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(name)]
+    return [name for name in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(name)] or [
+        (b"", b"")
+    ]
 
 
 class _SignatureVerification:
@@ -189,7 +216,7 @@ class _SignatureVerification:
         self._fitted: set[Identity] = set()
 
     def verify(self, key: Key) -> Key:
-        """Replace the signature by a digest if it matches a public key with the same id or label."""
+        """Replace the signature by a digest if it matches a public key that may be its own."""
         if key.proof is None or key.proof.kind is not ProofKind.SIGNATURE or not key.curve:
             return key
         digest = challenge(self._nonce, key.identity)

@@ -1,0 +1,100 @@
+"""Distinguished names as people type them for OpenSSL, keytool and Windows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from cryptography import x509
+from cryptography.x509.oid import NameOID
+
+from hsmctl.base.errors import UsageError
+
+_NAMES = {
+    NameOID.COMMON_NAME: "CN commonName",
+    NameOID.COUNTRY_NAME: "C countryName",
+    NameOID.STATE_OR_PROVINCE_NAME: "ST S stateOrProvinceName",
+    NameOID.LOCALITY_NAME: "L localityName",
+    NameOID.STREET_ADDRESS: "street streetAddress",
+    NameOID.POSTAL_CODE: "postalCode",
+    NameOID.ORGANIZATION_NAME: "O organizationName",
+    NameOID.ORGANIZATIONAL_UNIT_NAME: "OU organizationalUnitName",
+    NameOID.ORGANIZATION_IDENTIFIER: "organizationIdentifier",
+    NameOID.BUSINESS_CATEGORY: "businessCategory",
+    NameOID.JURISDICTION_COUNTRY_NAME: "jurisdictionC jurisdictionCountryName",
+    NameOID.JURISDICTION_STATE_OR_PROVINCE_NAME: "jurisdictionST jurisdictionStateOrProvinceName",
+    NameOID.JURISDICTION_LOCALITY_NAME: "jurisdictionL jurisdictionLocalityName",
+    NameOID.SERIAL_NUMBER: "serialNumber",
+    NameOID.EMAIL_ADDRESS: "emailAddress email E",
+    NameOID.DOMAIN_COMPONENT: "DC domainComponent",
+    NameOID.USER_ID: "UID userId",
+    NameOID.TITLE: "title T",
+    NameOID.GIVEN_NAME: "GN givenName G",
+    NameOID.SURNAME: "SN surname",
+    NameOID.INITIALS: "initials",
+    NameOID.GENERATION_QUALIFIER: "generationQualifier",
+    NameOID.PSEUDONYM: "pseudonym",
+    NameOID.DN_QUALIFIER: "dnQualifier",
+    NameOID.UNSTRUCTURED_NAME: "unstructuredName",
+    x509.ObjectIdentifier("2.5.4.13"): "description",
+}
+_OIDS = {name.upper(): oid.dotted_string for oid, names in _NAMES.items() for name in names.split()}
+_EXAMPLE = "--subject CN=www.example.com,O=Example"
+
+
+def parse_subject(text: str) -> x509.Name:
+    """A name as RFC 4514 writes it, also with blanks and quoted values, or as OpenSSL's `/O=Example/CN=www`.
+
+    Attributes without a value are left out, as OpenSSL does; RFC 5280 does not allow them.
+
+    Raises:
+        UsageError: It has another form, an unknown attribute, or no value at all.
+    """
+    separator = "/" if text.lstrip().startswith("/") else ","
+    parts = [part for part in _parts(text, separator) if part]
+    if text and not parts:
+        raise _invalid(text, "none of its attributes has a value")
+    try:
+        return x509.Name.from_rfc4514_string(",".join(reversed(parts) if separator == "/" else parts))
+    except ValueError as error:
+        raise _invalid(text, str(error) or "a backslash or # begins an invalid escape (RFC 4514)") from error
+
+
+def _parts(text: str, separator: str) -> Iterator[str]:
+    """The parts of a name in the form of RFC 4514. A plus sign joins two attributes only before NAME=."""
+    end = rf"{separator}|\+(?=\s*[\w.]+\s*=)|\Z"
+    attribute = re.compile(rf'([^={separator}]*)=\s*(?:"((?:\\.|[^"\\])*)"\s*|((?:\\.|.)*?))({end})', re.DOTALL)
+    rest, joined = text, list[str]()
+    while rest := rest.lstrip(f"{separator} \t\r\n"):
+        if not (found := attribute.match(rest)):
+            why = f"'{rest.partition(separator)[0].strip()}' is not NAME=VALUE"
+            raise _invalid(text, f"{why}; put a value with '{separator}' in double quotes, or write \\{separator}")
+        name, quoted, plain, after = found.groups()
+        oid, value = _oid(text, name.strip()), _escaped(plain if quoted is None else quoted, separator)
+        joined += [f"{oid}={value}"] if value else []
+        if after != "+":
+            yield "+".join(joined)
+            joined = []
+        rest = rest[found.end() :]
+
+
+def _oid(text: str, name: str) -> str:
+    number = name.upper().removeprefix("OID.")
+    if re.fullmatch(r"[0-2](\.(0|[1-9][0-9]*))+", number):
+        return number
+    if name.upper() not in _OIDS:
+        known = ", ".join(names.split()[0] for names in _NAMES.values())
+        raise _invalid(text, f"the attribute '{name}' is unknown", f"give its OID, such as 2.5.4.41=VALUE, or: {known}")
+    return _OIDS[name.upper()]
+
+
+def _escaped(value: str, separator: str) -> str:
+    """A value without surrounding blanks, with the escapes that RFC 4514 requires."""
+    value = re.sub(r"(?<!\\)\s+\Z", "", value.lstrip())
+    value = re.sub(r'\\.|[,+;"<>]', lambda found: {"\\/": "/"}.get(found[0], found[0].rjust(2, "\\")), value)
+    is_der = separator == "," and re.fullmatch(r"#([0-9A-Fa-f]{2})+", value)
+    return f"\\{value}" if value.startswith("#") and not is_der else value
+
+
+def _invalid(text: str, why: str, fix: str = _EXAMPLE) -> UsageError:
+    return UsageError(f"invalid subject {text}", why, fix)
