@@ -16,7 +16,7 @@ _PUBLIC_VALUES: Mapping[int, tuple[str, ...]] = {
     0: ("value", "application", "object_id"),
     1: ("value", "subject", "issuer", "serial_number"),
     2: ("modulus", "public_exponent", "ec_params", "ec_point", "value"),
-    3: ("modulus", "public_exponent", "ec_params"),
+    3: ("modulus", "public_exponent", "ec_params", "ec_point"),
     4: (),
 }
 """The public values by object class. CKA_VALUE of a private or secret key is never read."""
