@@ -7,6 +7,8 @@ python-pkcs11 does every key operation, except for these, which call `DirectCall
 - C_GetMechanismInfo. It passes uninitialized memory, and SoftHSM only adds its flags to what is there.
 - C_Initialize. It requests no locks and passes no parameters.
 - The login, listings and proofs. They also run on client hosts, which do not have it, and it lists three times slower.
+- Searching, reading public values, and creating or destroying a certificate. It reads each object that it finds or
+  creates up to twenty times, and CloudHSM answers 10 reads of certificates in a second.
 - `key bench`. It signs a sixth slower than C with P-256.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
@@ -15,7 +17,8 @@ Python 3.9 and the standard library only: this file is sent to client hosts.
 from __future__ import annotations
 
 import ctypes
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Mapping
 
 WORD = ctypes.c_ulong
 """CK_ULONG; as wide as a pointer on every system that hsmctl supports (LP64)."""
@@ -72,6 +75,35 @@ class DirectCalls:
             else:
                 return room.raw[: length.value]
 
+    def find(self, session: int, attributes: Mapping[int, bytes]) -> list[int]:
+        """The handles of all objects with these attributes, from one search, which is always finished."""
+        page, count = (WORD * 1000)(), WORD(1)
+        handles: list[int] = []
+        self.call("C_FindObjectsInit", session, _template(attributes), len(attributes))
+        try:
+            while count.value:
+                self.call("C_FindObjects", session, page, len(page), ctypes.byref(count))
+                handles += page[: count.value]
+        finally:
+            self.call("C_FindObjectsFinal", session)
+        return handles
+
+    def create_certificate(self, session: int, attributes: Mapping[int, bytes]) -> int:
+        """Create a certificate, and return its handle."""
+        made = WORD()
+        self._write_certificate("C_CreateObject", session, _template(attributes), len(attributes), ctypes.byref(made))
+        return made.value
+
+    def destroy_certificate(self, session: int, handle: int) -> None:
+        """Destroy a certificate."""
+        self._write_certificate("C_DestroyObject", session, handle)
+
+    def _write_certificate(self, name: str, *arguments: object) -> None:
+        """CloudHSM takes one write in a second for each HSM; before SDK 5.18 its library does not retry."""
+        if self.call(name, *arguments, expected=(0, RETURN_VALUES["FUNCTION_FAILED"])):
+            time.sleep(1.1)
+            self.call(name, *arguments)
+
     def encrypt(self, session: int, mechanism: object, key: int, data: bytes) -> bytes:
         """Encrypt data in one call."""
         self.call("C_EncryptInit", session, mechanism, key)
@@ -103,6 +135,16 @@ class DirectCalls:
         info = (WORD * 3)()
         self.call("C_GetMechanismInfo", slot_id, mechanism, info)
         return list(info)
+
+
+class _Attribute(ctypes.Structure):
+    """CK_ATTRIBUTE."""
+
+    _fields_ = (("code", WORD), ("value", ctypes.c_char_p), ("length", WORD))
+
+
+def _template(attributes: Mapping[int, bytes]) -> object:
+    return (_Attribute * len(attributes))(*(_Attribute(code, value, len(value)) for code, value in attributes.items()))
 
 
 def numbers(text: str) -> dict[str, int]:

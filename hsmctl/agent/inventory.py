@@ -137,17 +137,8 @@ class Module:
             raise Refused("", "the token lost its objects while they were being listed")
 
     def find(self, session: ModuleSession) -> list[int]:
-        """The handles of all token objects, from one search, which is always finished."""
-        true, page, count = ctypes.c_ubyte(1), (WORD * 1000)(), WORD(1)
-        handles: list[int] = []
-        self.call("C_FindObjectsInit", session.handle, (WORD * 3)(_CKA_TOKEN, ctypes.addressof(true), 1), 1)
-        try:
-            while count.value:
-                self.call("C_FindObjects", session.handle, page, len(page), ctypes.byref(count))
-                handles += page[: count.value]
-        finally:
-            self.call("C_FindObjectsFinal", session.handle)
-        return handles
+        """The handles of all token objects."""
+        return self.direct.find(session.handle, {_CKA_TOKEN: b"\1"})
 
 
 TokenOperation = Callable[[Module, ModuleSession, Mapping[str, Any]], Mapping[str, object]]

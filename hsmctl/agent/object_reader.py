@@ -9,10 +9,11 @@ import ctypes
 import hashlib
 import struct
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from hsmctl.agent.ckr import Refused, ckr_name, numbers
 
@@ -64,6 +65,13 @@ _BARE_POINTS = (57, 65, 97, 133)
 """Lengths of uncompressed points on P-224, P-256 (and secp256k1), P-384 and P-521, without an OCTET STRING."""
 _ABOUT_THE_OBJECT = (0x000, 0x011, 0x012, 0x013, 0x150, _CKR_OBJECT_HANDLE_INVALID)
 """CKR_OK, CKR_ATTRIBUTE_SENSITIVE, _TYPE_INVALID, _VALUE_INVALID, CKR_BUFFER_TOO_SMALL: others may be valid."""
+_THROTTLED = ("CKR_FUNCTION_FAILED", "CKR_DEVICE_ERROR")
+"""CloudHSM's return values above 10 certificate reads in a second for each HSM; before SDK 5.18 it does not retry."""
+_PAUSES = (0.3, 0.8, 1.1, 1.1)
+"""Seconds before a throttled read is repeated."""
+_LARGE_ROOM = 32 * 1024
+"""CloudHSM's largest certificate."""
+_Result = TypeVar("_Result")
 _NO_VALUES: dict[str, bytes | None] = dict.fromkeys((*_VALUES, "value"))
 _FORM_VALUES = itemgetter("class", "key_type", "value_len", "ec_params")
 
@@ -82,8 +90,11 @@ class _Layout(NamedTuple):
 class ObjectReader:
     """Reads an object, usually with a single C_GetAttributeValue; `values` are those of the last one returned."""
 
-    def __init__(self, get_attribute_value: Callable[..., int], session: int) -> None:
+    def __init__(
+        self, get_attribute_value: Callable[..., int], session: int, sleep: Callable[[float], None] = time.sleep
+    ) -> None:
         self._function = get_attribute_value
+        self._sleep = sleep
         self._session = session
         layout = [(code, 1) for code in _FLAGS.values()] + [(code, _ROOMS[name]) for name, code in _VALUES.items()]
         self._template = (_WORD * (3 * len(layout)))()
@@ -108,8 +119,23 @@ class ObjectReader:
 
     def each(self, handles: list[int]) -> Iterator[dict[str, Any] | None]:
         """Read all objects first, then convert each: two short loops use the processor's caches better than one."""
-        found = [(handle, self._fetch(handle)) for handle in handles]
+        found = [(handle, self._patiently(self._fetch, handle)) for handle in handles]
         return (fetched and self._listed(handle, *fetched) for handle, fetched in found)
+
+    def attributes(self, handle: int, codes: list[int]) -> list[bytes | None]:
+        """Attributes of any length, in one call if the object has all; None for those that it does not reveal."""
+        together = self._patiently(self._read_together, handle, codes)
+        return together or [self._patiently(self._read_single, handle, code) for code in codes]
+
+    def _patiently(self, read: Callable[..., _Result], *arguments: object) -> _Result:
+        for pause in _PAUSES:
+            try:
+                return read(*arguments)
+            except Refused as refused:
+                if refused.ckr not in _THROTTLED:
+                    raise
+            self._sleep(pause)
+        return read(*arguments)
 
     def _fetch(self, handle: int) -> tuple[_Layout, tuple[bytes, ...]] | None:
         if not self._fill_buffer(handle):
@@ -128,7 +154,7 @@ class ObjectReader:
         object_class, key_type, bits, kind, parts = _form(_FORM_VALUES(values))
         for name in ("id", "label", *parts):
             if values[name] is None:
-                values[name] = self._read_single(handle, _CKA_VALUE if name == "value" else _VALUES[name])
+                (values[name],) = self.attributes(handle, [_CKA_VALUE if name == "value" else _VALUES[name]])
         modulus = values["modulus"]
         listed = {
             "class": object_class,
@@ -170,6 +196,14 @@ class ObjectReader:
         unknown = sum(bit for name, bit in BITS.items() if lengths[name] != 1)
         true = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)  # noqa: B905
         return _Layout(names, struct.Struct(f"{len(_FLAGS)}x{''.join(fields)}").unpack, true & ~unknown, unknown)
+
+    def _read_together(self, handle: int, codes: list[int]) -> list[bytes | None] | None:
+        rooms = {code: ctypes.create_string_buffer(_LARGE_ROOM) for code in codes}
+        fields = [field for code, room in rooms.items() for field in (code, ctypes.addressof(room), _LARGE_ROOM)]
+        template = (_WORD * len(fields))(*fields)
+        if self._get(handle, template, len(codes)) or max(template[2::3], default=0) >= _LARGE_ROOM:
+            return None
+        return [room.raw[:length] for room, length in zip(rooms.values(), template[2::3])]  # noqa: B905
 
     def _read_single(self, handle: int, code: int) -> bytes | None:
         """An attribute of any length, read by itself; None if the object has none or does not reveal it."""

@@ -11,12 +11,14 @@ from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA
 from hsmctl.agent.operations_mechanism import mechanism_named, offers, prepare_mechanism
 from hsmctl.agent.operations_token import (
+    CERTIFICATE,
     CLOUDHSM_PARAMETER_SET,
     MONTGOMERY,
     Template,
     bytes_argument,
     find_one,
     open_session,
+    packed,
     template,
 )
 
@@ -64,6 +66,8 @@ def create(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
         Refused: The template is invalid, or the token does not accept this value in the clear.
     """
     wanted = {**template(args.get("template") or {}), **template({"token": True})}
+    if (args.get("template") or {}).get("class") == CERTIFICATE:
+        return {"keys": module.reader(session).page([module.direct.create_certificate(session.handle, packed(wanted))])}
     with open_session(module, session) as token:
         absent = absent_uses(token, (args.get("template") or {}).get("key_type"))
         wanted = {name: value for name, value in wanted.items() if value or name not in absent}

@@ -8,7 +8,7 @@ from typing import Any
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_mechanism import NAMES, prepare_mechanism
-from hsmctl.agent.operations_token import find_one, objects, open_session, template
+from hsmctl.agent.operations_token import CERTIFICATE, find_handle, find_one, open_session, packed, template
 
 _CKO_DATA = 0
 """The only class whose objects can have equal fingerprints and different public values."""
@@ -29,9 +29,8 @@ def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
         Refused: The template is invalid.
     """
     wanted = {**template(args.get("template") or {}), **template({"token": True})}
-    with open_session(module, session) as token:
-        reader = module.reader(session)
-        return {"keys": [key for item in objects(token, wanted) if (key := reader.read(item.handle))]}
+    found = module.reader(session).page(module.direct.find(session.handle, packed(wanted)))
+    return {"keys": [key for key in found if key]}
 
 
 def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -40,18 +39,13 @@ def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     Raises:
         Refused: The object does not exist.
     """
-    from pkcs11 import Attribute, PKCS11Error
+    from pkcs11 import Attribute
 
     reference = args.get("key") or {}
-    with open_session(module, session) as token:
-        item = find_one(token, module.reader(session), reference, any_equal=reference.get("class") != _CKO_DATA)
-        values = {}
-        for name in _PUBLIC_VALUES[reference["class"]]:
-            try:
-                values[name] = item[Attribute[name.upper()]].hex()
-            except PKCS11Error:
-                continue
-        return {"values": values}
+    handle = find_handle(module, session, reference, any_equal=reference.get("class") != _CKO_DATA)
+    names = _PUBLIC_VALUES[reference["class"]]
+    values = module.reader(session).attributes(handle, [Attribute[name.upper()] for name in names]) if names else []
+    return {"values": {name: value.hex() for name, value in zip(names, values, strict=True) if value is not None}}
 
 
 def wrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -76,8 +70,12 @@ def destroy(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> 
     Raises:
         Refused: No object or several match, or the token does not destroy it.
     """
+    reference = args.get("key") or {}
+    if reference.get("class") == CERTIFICATE:
+        module.direct.destroy_certificate(session.handle, find_handle(module, session, reference))
+        return {}
     with open_session(module, session) as token:
-        find_one(token, module.reader(session), args.get("key") or {}).destroy()
+        find_one(token, module.reader(session), reference).destroy()
     return {}
 
 

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from pkcs11._pkcs11 import lib
     from pkcs11.attributes import AttributeMapper
 
+CERTIFICATE = 1
+"""CKO_CERTIFICATE."""
 MONTGOMERY = 0x41
 """CKK_EC_MONTGOMERY."""
 _KEY_TYPES = {"EC_MONTGOMERY": MONTGOMERY, "HKDF": 0x42, "CLOUDHSM_ML_DSA": CKK_CLOUDHSM_ML_DSA}
@@ -107,9 +109,9 @@ def template(raw: Mapping[str, Any]) -> Template:
     return values
 
 
-def objects(session: pkcs11.Session, wanted: Template) -> list[Any]:
-    """All objects that have these attributes."""
-    return list(session.get_objects(wanted))
+def packed(wanted: Template) -> dict[int, bytes]:
+    """A template as the C interface takes it."""
+    return {int(attribute): _mapper().pack_attribute(attribute, value) for attribute, value in wanted.items()}
 
 
 def find_one(
@@ -122,14 +124,29 @@ def find_one(
     Raises:
         Refused: No object or several match. Nothing is done, because it could be the wrong object.
     """
-    names = template({name: reference.get(name) for name in ("class", "id", "label")})
-    found = objects(session, {**names, **template({"token": True})})
+    found: dict[Any, Any] = {item.handle: item for item in session.get_objects(_names(reference))}
+    return found[_chosen([*found], reader, reference, any_equal=any_equal)]
+
+
+def find_handle(
+    module: Module, session: ModuleSession, reference: Mapping[str, Any], *, any_equal: bool = False
+) -> int:
+    """The handle of the object that `find_one` finds."""
+    found = module.direct.find(session.handle, packed(_names(reference)))
+    return _chosen(found, module.reader(session), reference, any_equal=any_equal)
+
+
+def _names(reference: Mapping[str, Any]) -> Template:
+    return template({**{name: reference.get(name) for name in ("class", "id", "label")}, "token": True})
+
+
+def _chosen(found: list[int], reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool) -> int:
     material = reference.get("material")
     if len(found) > 1 or material:
-        found = [item for item in found if _has_fingerprint(reader.read(item.handle), material)]
+        found = [handle for handle in found if _has_fingerprint(reader.read(handle), material)]
     if len(found) > 1:
         flags = reference.get("attributes")
-        found = [item for item in found if (reader.read(item.handle) or {}).get("attributes") == flags] or found
+        found = [handle for handle in found if (reader.read(handle) or {}).get("attributes") == flags] or found
     if len(found) != 1 and not (found and any_equal):
         raise Refused("CKR_OBJECT_HANDLE_INVALID", f"{len(found) or 'no'} objects match")
     return found[0]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -145,9 +146,9 @@ def test_certificate_storage_can_be_off_and_has_a_rate(hsm, token):
     with client_settings(hsm, "--disable-certificate-storage"), refused("FUNCTION_FAILED"):
         token.objects.create(CERTIFICATE)
     with client_settings(hsm, "--default-retry-mode", "off"):
-        token.objects.create(CERTIFICATE)
-        with refused("FUNCTION_FAILED"):
-            token.objects.create(CERTIFICATE)
+        began = time.monotonic()
+        token.objects.destroy(token.objects.create(CERTIFICATE))
+        assert time.monotonic() - began > 1, "the second write is refused, and repeated after a second"
 
 
 @pytest.mark.parametrize("hsms", [1, 2])

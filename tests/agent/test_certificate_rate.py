@@ -1,0 +1,47 @@
+"""Reading certificates from a library that answers only some reads in a second, as CloudHSM's does."""
+
+from __future__ import annotations
+
+import ctypes
+
+import pytest
+
+from hsmctl.agent.ckr import Refused
+from hsmctl.agent.object_reader import ObjectReader
+
+CERTIFICATE = {0x000: bytes(ctypes.c_ulong(1)), 0x003: b"www", 0x102: b"\1", 0x011: b"c" * 3000}
+
+
+class Throttled:
+    """C_GetAttributeValue of a token with certificates."""
+
+    def __init__(self, rate: int, refusal: int) -> None:
+        self.rate, self.refusal, self.now, self.reads = rate, refusal, 0.0, []
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+    def __call__(self, _session, _handle, template, count) -> int:
+        refuses = sum(at > self.now - 1 for at in self.reads) >= self.rate
+        self.reads += [self.now] * (not refuses)
+        for at in range(0, 3 * count, 3):
+            if refuses or (value := CERTIFICATE.get(template[at])) is None:
+                template[at + 2] = -1
+            else:
+                ctypes.memmove(template[at + 1], value, len(value))
+                template[at + 2] = len(value)
+        return self.refusal if refuses else 0x12 * any(code not in CERTIFICATE for code in template[::3])
+
+
+@pytest.mark.parametrize("refusal", [0x06, 0x30])
+def test_a_full_certificate_storage_is_listed_with_two_reads_for_each(refusal):
+    token = Throttled(10, refusal)
+    listed = ObjectReader(token, 1, token.sleep).page(list(range(60)))
+    assert all(each["label"] == b"www".hex() and each["material"] for each in listed)
+    assert (len(token.reads), token.now < 15) == (120, True)
+
+
+def test_a_read_that_never_works_is_an_error_and_no_empty_value():
+    token = Throttled(0, 0x30)
+    with pytest.raises(Refused, match="DEVICE_ERROR"):
+        ObjectReader(token, 1, token.sleep).attributes(1, [0x011])
