@@ -7,22 +7,23 @@ no key is used.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.rules.audit_log import missed
+from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.known_problems import remember
+from hsmctl.state.rules.past_check import KnownProblem, PastCheck
+from hsmctl.sync.known_problems import recall, remember
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
@@ -33,9 +34,10 @@ from hsmctl.sync.rules.cluster_evidence import (
     EvidenceLevel,
     EvidenceSeverity,
 )
-from hsmctl.sync.rules.cluster_findings import differs_throughout, latest
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge, words
-from hsmctl.sync.rules.known_problems import seen_in
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.count_gaps import differs_throughout, latest, recent
+from hsmctl.sync.rules.key_location import MISSING
+from hsmctl.sync.rules.known_problems import CHECK, LISTING, dated, is_kept, listed_at, listing_note, seen_in
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -43,6 +45,8 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 _TRACE = timedelta(hours=24)
 """The period in which audit logs are searched for changes that an HSM missed."""
+_TRACE_SECONDS = 20.0
+"""The time limit for the audit logs; the check does without those that are later."""
 _METRICS = (KEY_METRIC, USER_METRIC)
 _FIRST_TYPE = "hsm1.medium"
 _SOURCES = {EvidenceLevel.CONTROL: "CloudWatch", EvidenceLevel.HOST: "the client host"}
@@ -64,9 +68,15 @@ class ClusterChecks(Service):
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         report = self.check(cluster, levels, host, deadline)
-        remember(self.connection.history, cluster.cluster_id, seen_in(report), self.clock.now())
+        now, seen = self.clock.now(), dict(seen_in(report))
+        notes = [listing_note(report.evidence, now)] if report.evidence.missing_keys else []
+        if report.evidence.keys is not None:
+            seen[LISTING] = ()
+        if report.problems and all(is_kept(each) or each.kind is EvidenceKind.COUNT for each in report.problems):
+            notes.append(KnownProblem(CHECK, now, ""))
+        remember(self.connection.history, cluster.cluster_id, seen, now, notes)
         try:
-            self.connection.history.record(_past(report, self.clock.now()), frozenset())
+            self.connection.history.record(_past(report, now), frozenset())
         except (Unreachable, Conflict) as error:
             _logger.warning("the check was not recorded in the history: %s", error)
         return report
@@ -90,25 +100,37 @@ class ClusterChecks(Service):
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
+            zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
+            hsm_type=cluster.hsm_type,
             moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _MOVING),
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
-        recent = metrics or RecentMetrics(self.connection, [cluster])
+        metrics = metrics or RecentMetrics(self.connection, [cluster])
         anchors = cluster.hsm_type != _FIRST_TYPE
         parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
-            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, recent)
+            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, metrics, self.clock.now())
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             parts[EvidenceLevel.HOST] = lambda: self._host(evidence, levels, host, has_anchors=anchors)
         found = _joined(evidence, self._read(parts, deadline and self._earlier(deadline)))
-        if EvidenceLevel.CONTROL not in levels:
-            return judge(found)
-        if _seems_silent(found):
-            found = self._more(lambda known: _with_health(known, recent), found, deadline)
-        report = judge(found)
-        if any(_traceable(finding) for finding in report.findings):
-            report = judge(self._more(self._traced, found, deadline))
-        return report
+        if EvidenceLevel.CONTROL in levels and _seems_silent(found):
+            found = self._more(lambda known: _with_health(known, metrics), found, deadline)
+        report = judge(replace(found, at=self.clock.now()))
+        if not report.problems:
+            return report
+        known = recall(self.connection.history, cluster.cluster_id)
+        found = replace(report.evidence, listed_at=listed_at(found, known), on_hold=self._is_on_hold(found))
+        if EvidenceLevel.CONTROL in levels and any(map(_traceable, report.findings)):
+            found = self._traced(found, deadline)
+        return dated(judge(found), known, self.clock.now())
+
+    def _is_on_hold(self, evidence: ClusterEvidence) -> bool:
+        """Whether the step that blocks deletions is done; only findings about keys have it."""
+        try:
+            return evidence.keys is not None and self.connection.holds.of(evidence.cluster_id) is not None
+        except HsmctlError as error:
+            _logger.info("holds were not read: %s", error)
+            return False
 
     def _earlier(self, deadline: float) -> float:
         """A time before the deadline that leaves AWS time to report why a client host is late."""
@@ -132,20 +154,21 @@ class ClusterChecks(Service):
         found = {named[name]: outcome for name, outcome in outcomes}
         return {level: found[level] for level in parts}
 
-    def _traced(self, evidence: ClusterEvidence) -> ClusterEvidence:
-        """Add the changes that are missing in an HSM's audit log, if the logs can be read."""
-        now = self.clock.now()
-        try:
-            audit = self.use(AwsAuditLog)
-            logs = {
-                hsm_id: audit.entries(evidence.cluster_id, hsm_id, now - _TRACE, now).entries
-                for hsm_id in audit.streams(evidence.cluster_id, now - _TRACE)
-                if hsm_id in evidence.active
-            }
-        except HsmctlError as error:
-            _logger.info("audit logs were not read: %s", error)
-            return evidence
-        return replace(evidence, missed=missed(logs))
+    def _traced(self, evidence: ClusterEvidence, deadline: float | None) -> ClusterEvidence:
+        """Add the audit logs that can be read in time."""
+        now, audit = self.clock.now(), self.use(AwsAuditLog)
+        until = self.clock.monotonic() + _TRACE_SECONDS
+
+        def read(hsm_id: str) -> Sequence[AuditEntry]:
+            return audit.entries(evidence.cluster_id, hsm_id, now - _TRACE, now).entries
+
+        logs = {}
+        for hsm_id, outcome in each(evidence.active, read, clock=self.clock, deadline=min(until, deadline or until)):
+            if isinstance(outcome, Ok):
+                logs[hsm_id] = outcome.value
+            else:
+                _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
+        return replace(evidence, logs=dict(sorted(logs.items())))
 
     def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
@@ -174,6 +197,8 @@ class ClusterChecks(Service):
                 return _failed(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
             with console.login(login, Role.CRYPTO_USER) as session:
                 return replace(evidence, as_user=login.user, enforcement=session.enforcement())
+        except Denied as error:
+            return _denied(evidence, self.context.user, error)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
 
@@ -189,28 +214,32 @@ class ClusterChecks(Service):
             return _failed(evidence, EvidenceLevel.HOST, error)
 
     def _keys(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
-        """Add the keys that the crypto user can see, and whether mTLS is enforced."""
+        """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
         try:
-            login = self.connection.checking_login()
-            if login is None:
-                return evidence
-            with console.login(login, Role.CRYPTO_USER) as session:
-                keys, total = session.keys()
-                enforcement = session.enforcement() if anchors else ""
+            for login in filter(None, [self.connection.checking_login()]):
+                try:
+                    with console.login(login, Role.CRYPTO_USER) as session:
+                        evidence = _with_keys(evidence, login.user, *session.keys())
+                        if anchors and not evidence.enforcement:
+                            evidence = replace(evidence, enforcement=session.enforcement())
+                except Denied as error:
+                    evidence = _denied(evidence, login.user, error)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
-        return replace(evidence, as_user=login.user, keys=keys, total=total, enforcement=enforcement)
+        return evidence
 
 
-def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
+def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetime) -> ClusterEvidence:
     """Add CloudWatch's counts of keys and users on each HSM."""
     metrics.read_ahead(_METRICS)
     try:
         samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
     except HsmctlError as error:
         return _failed(evidence, EvidenceLevel.CONTROL, error)
-    lasting = frozenset(name for name, found in samples.items() if differs_throughout(found))
-    return replace(evidence, counts={name: latest(found) for name, found in samples.items()}, lasting=lasting)
+    fresh = {name: recent(found, now) for name, found in samples.items()}
+    lasting = frozenset(name for name, found in fresh.items() if differs_throughout(found))
+    counts = {name: latest(found) for name, found in fresh.items()}
+    return replace(evidence, counts=counts, series=samples, lasting=lasting)
 
 
 def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
@@ -239,21 +268,23 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
         part = outcome.value
         failures = {**evidence.failures, **part.failures}
         if level is EvidenceLevel.CONTROL:
-            evidence = replace(evidence, counts=part.counts, lasting=part.lasting, failures=failures)
+            evidence = replace(
+                evidence, counts=part.counts, series=part.series, lasting=part.lasting, failures=failures
+            )
         else:
-            evidence = replace(part, counts=evidence.counts, lasting=evidence.lasting, failures=failures)
+            evidence = replace(
+                part, counts=evidence.counts, series=evidence.series, lasting=evidence.lasting, failures=failures
+            )
     return evidence
 
 
 def _past(report: CoverageReport, at: datetime) -> PastCheck:
     """The history entry of a check; it names the worst finding."""
-    says = words(report.verdict, [finding.severity for finding in report.findings], partial=report.partial)
-    worst = next((f": {finding.sentence}" for finding in report.findings), "")
     return PastCheck(
         at=at,
         scope=report.evidence.cluster_id,
         verdict=report.verdict,
-        says=f"{says}{worst}",
+        says=f"{report.verdict}: {report.headline}" if report.problems else report.headline,
         exit=report.exit_code,
         keys=len(report.evidence.keys or ()),
         replicas=(),
@@ -270,7 +301,8 @@ def _seems_silent(evidence: ClusterEvidence) -> bool:
 
 def _traceable(finding: CoverageFinding) -> bool:
     """Whether audit logs can show which HSM causes the finding."""
-    return finding.severity is EvidenceSeverity.DRIFT and finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
+    of_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
+    return finding.severity is EvidenceSeverity.DRIFT and (of_users or finding.cause == MISSING)
 
 
 def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
@@ -281,6 +313,27 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
         return replace(evidence, values=values, tokens=tokens or (), anchors=console.anchors() if anchors else ())
     except HsmctlError as error:
         return _failed(evidence, EvidenceLevel.HOST, error)
+
+
+def _denied(evidence: ClusterEvidence, user: str, error: Denied) -> ClusterEvidence:
+    """Add the reason why a crypto user could not log in."""
+    failed = _failed(evidence, EvidenceLevel.LOGIN, error)
+    return replace(failed, failed_logins={**evidence.failed_logins, user.lower(): error})
+
+
+def _with_keys(evidence: ClusterEvidence, user: str, keys: Sequence[ReportedKey], total: int | None) -> ClusterEvidence:
+    """Add the keys that one crypto user lists; several users see a public or shared key."""
+    if evidence.keys is None:
+        return replace(evidence, as_user=user, keys=tuple(keys), total=total)
+    known = {key.reference for key in evidence.keys}
+    new = tuple(key for key in keys if key.reference not in known)
+    return replace(
+        evidence,
+        other_users=(*evidence.other_users, user),
+        listed_by={**evidence.listed_by, **{key.reference: user for key in new}},
+        keys=(*evidence.keys, *new),
+        total=(evidence.total or len(known)) + (total or len(keys)) - (len(keys) - len(new)),
+    )
 
 
 def _failed(evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError) -> ClusterEvidence:

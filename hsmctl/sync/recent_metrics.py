@@ -12,9 +12,12 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import FanOut
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.connection import Connection
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
 
 _SPAN = timedelta(minutes=15)
 """The period that is read. HSMs report one value a minute, some minutes late."""
+_KEY_SPAN = timedelta(hours=1)
+"""Key counts are read further back, to show when they began to differ."""
 
 
 class RecentMetrics:
@@ -45,8 +48,9 @@ class RecentMetrics:
     def _answer(self, metric: str) -> Samples | HsmctlError:
         with self._locks.setdefault(metric, Lock()):
             if metric not in self._answers:
+                span = _KEY_SPAN if metric == KEY_METRIC else _SPAN
                 try:
-                    self._answers[metric] = self._connection.use(AwsMetrics).samples_across(self._hsms, metric, _SPAN)
+                    self._answers[metric] = self._connection.use(AwsMetrics).samples_across(self._hsms, metric, span)
                 except HsmctlError as error:
                     self._answers[metric] = error
             return self._answers[metric]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
+from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.next_steps import next_step
@@ -21,6 +22,9 @@ from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTop
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by
 from hsmctl.sync.rules.cluster_evidence import EvidenceKind
+
+if TYPE_CHECKING:
+    from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 _PROVED, _IN_SYNC = "proved", "in sync"
 """Values of enums in `hsmctl.sync`, repeated here so that the first frame need not import that module."""
@@ -78,6 +82,7 @@ def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
     found = [
         *_of_cluster(cluster),
         *_of_check(cluster, fleet.check(cluster)),
+        *_of_coverage(cluster, fleet),
         *_of_hold(cluster, fleet),
         *_of_standing(cluster, fleet),
     ]
@@ -91,7 +96,8 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: its worst problem, or how well its state is known. None is good too soon."""
     if found := problems_of(cluster, fleet):
         return found[0].mark
-    mark = check_mark(fleet.check(cluster))
+    repaired = fleet.check(cluster).coverage and not _newer_check(cluster, fleet)
+    mark = Mark.REPORTED if repaired else check_mark(fleet.check(cluster))
     known = cluster.cluster_id in fleet.statuses or rank(mark) < rank(Mark.PENDING)
     return mark if known else Mark.UNPROVEN if fleet.status_error else Mark.PENDING
 
@@ -122,6 +128,8 @@ def hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
         marks = [Mark.UNPROVEN if fleet.status_error else Mark.PENDING]
     else:
         marks = [SEVERITY_MARKS[each.severity] for each in told.problems if each.about == hsm.hsm_id]
+    if fleet.check(cluster).judgement is None:
+        marks += [each.mark for each in problems_of_hsm(cluster, hsm.hsm_id, fleet) if each.details]
     return min([replica_mark(hsm.hsm_id, fleet.check(cluster)), *marks], key=rank)
 
 
@@ -155,7 +163,29 @@ def _of_finding(finding: StatusFinding, text: str, cluster: Cluster) -> Problem:
     topic = StatusTopic.REACH if finding.brief == EvidenceKind.CONNECTION else finding.topic
     noun = "hsm" if hsms else _NOUNS.get(topic, "cluster")
     mark, fix = SEVERITY_MARKS[finding.severity], next_step(finding, cluster)
-    return Problem(mark=mark, brief=finding.brief, text=text, noun=noun, fix=fix, hsms=hsms, cluster=cluster)
+    details = finding.details
+    hsms = details.hsms if details and details.hsms else hsms
+    return Problem(
+        mark=mark, brief=finding.brief, text=text, noun=noun, fix=fix, hsms=hsms, cluster=cluster, details=details
+    )
+
+
+def _newer_check(cluster: Cluster, fleet: FleetState) -> CoverageReport | None:
+    """The check made here, unless the status is newer and so knows of later repairs and checks."""
+    check, told = fleet.check(cluster), fleet.statuses.get(cluster.cluster_id)
+    stored = told is not None and any(each.about == _LAST_CHECK for each in told.findings)
+    outdated = stored and told and told.facts and check.at and told.facts.at > check.at
+    return None if outdated else check.coverage
+
+
+def _of_coverage(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
+    """The problems that the next status will show, as soon as the check has found them."""
+    if report := _newer_check(cluster, fleet):
+        from hsmctl.status.rules.fact_findings import of_coverage
+
+        held = cluster.cluster_id in fleet.holds
+        report = replace(report, findings=tuple(each.with_hold(held=held) for each in report.findings))
+        yield from (_of_finding(each, each.says, cluster) for each in of_coverage(cluster, report) if each.details)
 
 
 def _of_standing(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
@@ -164,6 +194,13 @@ def _of_standing(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
     newer = {*of_hsms(told.cluster), *of_hsms(cluster)} if told else set()
     found = told.problems if told else ()
     better = _seen_better(fleet.check(cluster), found)
+    if report := _newer_check(cluster, fleet):
+        from hsmctl.sync.rules.known_problems import seen_in, subject_of
+
+        seen = {"", *seen_in(report)}
+        found = tuple(each for each in found if not (each.details and subject_of(each.details) in seen))
+    elif fleet.check(cluster).coverage:
+        better = ()
     shown = [each for each in found if not (each.topic in _SHOWN or each in newer or each.about in better)]
     for each, says in _together(shown):
         yield _of_finding(each, says, cluster)
@@ -203,7 +240,7 @@ def _of_hold(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
 
 
 def _of_check(cluster: Cluster, check: SyncCheck) -> Iterator[Problem]:
-    for problem in (*(check.judgement.problems if check.judgement else ()), *check.found):
+    for problem in check.judgement.problems if check.judgement else ():
         yield replace(problem, cluster=cluster)
     if check.error:
         text = f"keys not checked: {check.error}"
@@ -213,7 +250,8 @@ def _of_check(cluster: Cluster, check: SyncCheck) -> Iterator[Problem]:
 def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
     """Return everything that is wrong; empty if nothing is known."""
     sources = _of_service(cluster, name), _of_keys(name, fleet.check(cluster)), _of_status(cluster, name, fleet)
-    return " · ".join(dict.fromkeys(chain.from_iterable(sources)))
+    found = [each.text for each in problems_of_hsm(cluster, name, fleet) if each.details]
+    return " · ".join(dict.fromkeys(chain(*sources, () if fleet.check(cluster).judgement else found[:1])))
 
 
 def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:

@@ -12,6 +12,7 @@ from hsmctl.base.marks import Mark
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
+    from hsmctl.sync.rules.cluster_evidence import CoverageFinding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,6 +37,8 @@ class Problem:
     """The id of the interrupted operation, or of the cluster that a drill left."""
     where: str = ""
     """Context and region, if several are shown and the problem belongs to no cluster."""
+    details: CoverageFinding | None = None
+    """For what a sync check finds: certainty, since when, the effect, the evidence and the next steps."""
 
     @property
     def next_step(self) -> str:

@@ -6,8 +6,6 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.next_steps import KEYS_CHANGING
-from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster
@@ -15,7 +13,6 @@ from hsmctl.base.marks import Mark
 from hsmctl.connection import Connection
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 COVERAGE_SECONDS = 180.0
 """Time limit for cloudhsm-cli to list users and keys, including the time to type a password."""
@@ -35,19 +32,4 @@ async def check_coverage(connection: Connection, cluster: Cluster, before: SyncC
     """
     ask = partial(connection.use(ClusterChecks).check_and_record, cluster, frozenset(EvidenceLevel))
     report = await call(ask, seconds=COVERAGE_SECONDS)
-    return replace(before, coverage=report, found=tuple(_problems(report)), at=connection.clock.now())
-
-
-def _problems(report: CoverageReport) -> list[Problem]:
-    """Make a problem of each finding."""
-    return [
-        Problem(
-            mark=COVERAGE_MARKS[each.severity],
-            brief=str(each.kind),
-            text=each.sentence,
-            noun="sync",
-            fix=each.repair or KEYS_CHANGING,
-            hsms=(each.name,) if each.name in report.evidence.active else (),
-        )
-        for each in report.findings
-    ]
+    return replace(before, coverage=report, at=connection.clock.now())

@@ -6,9 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.problem import Problem
-
-from hsmctl.base.errors import Denied, HsmctlError
+from hsmctl.base.errors import Denied, HsmctlError, PinRefused
 from hsmctl.base.evidence import Failed
 
 if TYPE_CHECKING:
@@ -28,8 +26,6 @@ class SyncCheck:
     judgement: CheckSummary | None = None
     coverage: CoverageReport | None = None
     """What the cluster reports about itself, if its HSMs cannot be asked one by one."""
-    found: tuple[Problem, ...] = ()
-    """The problems in that report."""
     past: tuple[PastCheck, ...] = ()
     """Earlier checks of the same replicas on this machine and this one, oldest first."""
     at: datetime | None = None
@@ -58,7 +54,12 @@ class SyncCheck:
     def login_refused(self) -> bool:
         """Whether a login was refused. Then nothing retries automatically, because five wrong PINs lock a user."""
         readings = self.report.readings if self.report else ()
-        return isinstance(self.error, Denied) or any(map(_refused, readings))
+        denied = self.coverage.evidence.failed_logins.values() if self.coverage else ()
+        return (
+            any(isinstance(each, PinRefused) for each in denied)
+            or isinstance(self.error, Denied)
+            or any(map(_refused, readings))
+        )
 
     def reading(self, name: str) -> Reading | None:
         """Return the answer of a replica."""

@@ -18,6 +18,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
 
 if TYPE_CHECKING:
     from hsmctl.sync.rules.comparison import Report
@@ -39,7 +40,7 @@ def result_lines(check: SyncCheck, width: int) -> list[Spans]:
     """Show the result, its scope, and how many replicas answered; on two lines if it is too long for one."""
     mark, judgement = check_mark(check), check.judgement
     if judgement is None:
-        words, facts = result_words(check), check.coverage.scope if check.coverage else _next_step(check)
+        words, facts = result_words(check), check.coverage.checked if check.coverage else _next_step(check)
     else:
         words = judgement.words if check.complete else f"so far: {judgement.words}"
         facts = " · ".join(
@@ -125,7 +126,8 @@ def key_count(check: SyncCheck, name: str) -> str:
     """Return the number of keys on a replica."""
     reading = check.reading(name)
     if reading is None:
-        return ""
+        count = check.coverage.evidence.counts.get(KEY_METRIC, {}).get(name) if check.coverage else None
+        return "" if count is None else f"{count:,}"
     return f"{len(reading.outcome.value.keys):,}" if isinstance(reading.outcome, Ok) else "unreadable"
 
 

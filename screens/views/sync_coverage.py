@@ -29,7 +29,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import VERDICTS, Mark
 from hsmctl.base.text_format import shortened
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, CoverageFinding, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, words
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 _METRICS = {KEY_METRIC: "token keys", USER_METRIC: "free users"}
 _OWN = (CHECK, HOLD, RELEASE)
@@ -88,7 +88,7 @@ class CoverageScreen(ClusterBaseScreen):
             ("severity", str(finding.severity)),
             ("source", str(finding.source)),
             ("grade", str(finding.grade)),
-            ("repair", finding.repair or _REPAIR.get(finding.severity, "")),
+            ("repair", finding.next_command or _REPAIR.get(finding.severity, "")),
         )
         return finding.name, fact_lines(told, width)
 
@@ -96,9 +96,9 @@ class CoverageScreen(ClusterBaseScreen):
         check, report = self.check, self.check.coverage
         if report is not None:
             mark = VERDICTS[report.verdict]
-            said = words(report.verdict, [each.severity for each in report.findings], partial=report.partial)
+            said = report.headline
             yield (" ", TextRole.PLAIN), sign(mark), (f" {said}", role(mark))
-            for line in note_lines((" ", TextRole.PLAIN), f"scope: {report.scope}", width):
+            for line in note_lines((" ", TextRole.PLAIN), report.checked, width):
                 yield tuple((text, TextRole.MUTED) for text, _ in line)
         elif check.error is not None:
             yield (" ", TextRole.PLAIN), sign(Mark.UNREADABLE), (f" {check.error}", TextRole.PLAIN)
@@ -113,7 +113,7 @@ class CoverageScreen(ClusterBaseScreen):
         if finding is not None:
             lines += note_lines(sign(COVERAGE_MARKS[finding.severity]), finding.sentence, room.width)
             lines.append(((f"   {finding.grade} by {finding.source}", TextRole.MUTED),))
-            mending = finding.repair or _REPAIR.get(finding.severity, "")
+            mending = finding.next_command or _REPAIR.get(finding.severity, "")
             if mending:
                 lines += note_lines(("▸", TextRole.ACCENT), ui_hint(mending), room.width)
             lines.append(())

@@ -14,12 +14,14 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity
+from hsmctl.sync.rules.cluster_evidence import USER_METRIC, EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.known_problems import seen_in, subject_of
 
 _OUTCOMES = {
     StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
@@ -58,17 +60,18 @@ def from_status(
 
 
 def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """AV-03: what a client host reports, and what AWS counts on each HSM."""
+    """AV-03: what a client host reports, and what `status` knows besides. US-05 reports a locked user."""
     reported = (
         Observation(
             outcome=PostureOutcome.UNKNOWN if each.severity is EvidenceSeverity.UNSEEN else PostureOutcome.BROKEN,
             says=each.sentence,
             about=each.name,
-            fix=each.repair,
+            fix=each.next_command,
             grade=None if each.severity is EvidenceSeverity.UNSEEN else each.grade,
             mild=each.severity in (EvidenceSeverity.ATTRIBUTES, EvidenceSeverity.NOTE),
         )
         for each in report.findings
+        if each.cause != Trouble.LOCKED
     )
     counts = from_status(
         StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS has no counts of keys and users")
@@ -76,7 +79,14 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     if isinstance(facts.status, Failed):
         counted = iter((unknown(str(facts.status.error)),))
     else:
-        counted = counts(facts.status.value, facts)
+        status, seen = facts.status.value, seen_in(report)
+        absent = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
+        others = (
+            each
+            for each in status.findings
+            if not (each.details and (subject_of(each.details) in seen or (absent and each.about == USER_METRIC)))
+        )
+        counted = counts(replace(status, findings=tuple(others)), facts)
     return or_kept((*reported, *counted), report.scope)
 
 

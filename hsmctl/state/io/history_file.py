@@ -6,6 +6,7 @@ checks are deleted. The file contains labels, ids and counts, no secret.
 
 from __future__ import annotations
 
+import json
 import os
 import sqlite3
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -48,8 +49,12 @@ _STEPS = (
 )
 """What each version adds to the one before."""
 VERSION = len(_STEPS)
-_PROBLEMS = "CREATE TABLE IF NOT EXISTS problems (scope TEXT, subject TEXT, at TEXT, says TEXT)"
-"""Created by the first problem. Older versions ignore the table, so it needs no new format."""
+_PROBLEMS = (
+    "CREATE TABLE IF NOT EXISTS problems (scope TEXT, subject TEXT, at TEXT, says TEXT)",
+    "CREATE TABLE IF NOT EXISTS detailed_problems (scope TEXT, subject TEXT, at TEXT, says TEXT, details TEXT)",
+)
+"""Created by the first problem; only older versions write to the first. A version ignores the tables that it does not
+know, so they need no new format."""
 
 
 class SqliteHistory:
@@ -85,19 +90,28 @@ class SqliteHistory:
     def problems(self, cluster_id: str) -> tuple[KnownProblem, ...]:
         """The problems of a cluster that were found and not yet seen to be gone."""
         with self._reading() as database:
-            if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'problems'").fetchone():
-                return ()
-            rows = database.execute("SELECT subject, at, says FROM problems WHERE scope = ?", (cluster_id,))
-            return tuple(KnownProblem(subject, datetime.fromisoformat(at), says) for subject, at, says in rows)
+            tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master")}
+            queries = {
+                "problems": "SELECT subject, at, says, 'null' FROM problems WHERE scope = ?",
+                "detailed_problems": "SELECT subject, at, says, details FROM detailed_problems WHERE scope = ?",
+            }
+            return tuple(
+                KnownProblem(subject, datetime.fromisoformat(at), says, json.loads(details))
+                for table, query in queries.items()
+                if table in tables
+                for subject, at, says, details in database.execute(query, (cluster_id,))
+            )
 
     def replace_problems(self, cluster_id: str, subjects: Collection[str], problems: Sequence[KnownProblem]) -> None:
         """Replace the problems of these subjects."""
         with self._opened() as database:
-            database.execute(_PROBLEMS)
+            for statement in _PROBLEMS:
+                database.execute(statement)
             gone = [(cluster_id, subject) for subject in subjects]
             database.executemany("DELETE FROM problems WHERE scope = ? AND subject = ?", gone)
-            rows = [(cluster_id, each.subject, _text(each.at), each.says) for each in problems]
-            database.executemany("INSERT INTO problems VALUES (?, ?, ?, ?)", rows)
+            database.executemany("DELETE FROM detailed_problems WHERE scope = ? AND subject = ?", gone)
+            rows = [(cluster_id, one.subject, _text(one.at), one.says, json.dumps(one.details)) for one in problems]
+            database.executemany("INSERT INTO detailed_problems VALUES (?, ?, ?, ?, ?)", rows)
 
     def appeared(self, scope: str) -> Mapping[Identity, datetime]:
         """When keys appeared that an earlier check of this scope did not find."""

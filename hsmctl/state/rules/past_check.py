@@ -81,8 +81,11 @@ class KnownProblem:
     subject: str
     at: datetime
     says: str
+    """Empty for a note, which is no problem."""
+    details: object = None
+    """JSON values that the command which found it keeps with it."""
 
     @property
     def command(self) -> str:
         """The command that checks the subject again."""
-        return "hsmctl sync check" if self.subject in (USERS, POLICIES, KEYS) else "hsmctl client check"
+        return "hsmctl client check" if self.subject.startswith("client ") else "hsmctl sync check"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
 
@@ -27,6 +27,8 @@ from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
+from hsmctl.sync.commands.check_cluster import typed_context
+from hsmctl.sync.rules.cluster_evidence import minute
 
 _LEVELS: Mapping[str, Level] = {
     StatusSeverity.CRITICAL: Level.CRITICAL,
@@ -67,6 +69,13 @@ class StatusFindingRow:
     at: datetime | None
     """Time of the data, if it is not current."""
     way_out: str | None
+    hsms: tuple[str, ...] = ()
+    """The HSMs on which a key or user is wrong, if they can be named."""
+    certainty: str | None = None
+    """How well these are known: certain, probable, candidates or unknown."""
+    since: datetime | None = None
+    """The earliest time at which it is known to have been wrong."""
+    effect: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,8 +142,11 @@ class StatusShown:
     unfinished: tuple[UnfinishedRow, ...] = ()
 
 
-def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
-    """Convert the answers of the regions for output; `host` says whether client hosts were asked."""
+def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") -> StatusShown:
+    """Convert the answers of the regions for output; `host` says whether client hosts were asked.
+
+    `options` are added to the commands that a sync check suggests.
+    """
     rows = [(each.region, one) for each in results if isinstance(each.outcome, Ok) for one in each.outcome.value]
     order = list(StatusSeverity)
     rows.sort(key=lambda row: order.index(row[1].severity))
@@ -159,7 +171,7 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         says=_summary(counts, len(rows), len(unread)),
         exit=code,
         counts=counts,
-        clusters=tuple(_row(region, one) for region, one in rows),
+        clusters=tuple(_row(region, one, region.flags or options) for region, one in rows),
         unread=unread,
         not_asked=(_KEYS_NOT_ASKED if host else _NOT_ASKED) if rows else None,
         unfinished=tuple(_unfinished(region, one) for region, one in work),
@@ -187,7 +199,7 @@ def _summary(counts: Mapping[str, int], clusters: int, unread: int) -> str:
     return f"{', '.join(told) or 'no problems'} on {counted(clusters, 'cluster')}"
 
 
-def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
+def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterStatusRow:
     cluster = status.cluster
     return ClusterStatusRow(
         cluster_id=cluster.cluster_id,
@@ -200,12 +212,12 @@ def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
         zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
         severity=status.severity,
         why=status.findings[0].says,
-        findings=tuple(map(_finding, status.findings)),
+        findings=tuple(_finding(each, options) for each in status.findings),
     )
 
 
-def _finding(each: StatusFinding) -> StatusFindingRow:
-    return StatusFindingRow(
+def _finding(each: StatusFinding, options: str) -> StatusFindingRow:
+    row = StatusFindingRow(
         topic=each.topic,
         about=each.about or None,
         severity=each.severity,
@@ -214,6 +226,12 @@ def _finding(each: StatusFinding) -> StatusFindingRow:
         grade=each.grade,
         at=each.at,
         way_out=each.fix or None,
+    )
+    if (found := each.details) is None:
+        return row
+    fix = f"{each.fix} {options}".strip() if found.steps else row.way_out
+    return replace(
+        row, way_out=fix, hsms=found.hsms, certainty=found.certainty, since=found.since, effect=found.effect or None
     )
 
 
@@ -245,6 +263,7 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
         )
     for place in shown.unread:
         yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {place.place}: {place.why}"
+    yield from dict.fromkeys(f"effect: {each.effect}" for _, each in told if each.effect)
     yield from dict.fromkeys(f"next: {each.way_out}" for _, each in told if each.way_out)
     yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
     if shown.not_asked:
@@ -296,7 +315,7 @@ def _findings(told: Sequence[tuple[ClusterStatusRow, StatusFindingRow]], page: P
         Column(title="TOPIC", cell=lambda pair: pair[1].topic),
         Column(title="GRADE", cell=lambda pair: pair[1].grade or "–"),
         Column(title="AGE", cell=lambda pair: age(page.now, pair[1].at) if pair[1].at else "", right=True),
-        Column(title="WHY", cell=lambda pair: pair[1].says),
+        Column(title="WHY", cell=lambda pair: _dated(pair[1])),
     )
     return table(columns, told, wide=page.wide, width=page.width)
 
@@ -304,7 +323,7 @@ def _findings(told: Sequence[tuple[ClusterStatusRow, StatusFindingRow]], page: P
 def check(shown: StatusShown) -> Check:
     """Result for monitoring; only critical comes before unknown."""
     problems = [
-        f"{row.name or row.cluster_id}: {each.says}"
+        f"{row.name or row.cluster_id}: {_with_command(each)}"
         for row in shown.clusters
         for each in row.findings
         if each.severity not in (StatusSeverity.OK, StatusSeverity.PENDING) and each.brief != UNFINISHED
@@ -341,7 +360,13 @@ def _case(row: ClusterStatusRow, each: StatusFindingRow) -> Case:
     return Case(labels=labels, level=_LEVELS[each.severity], says=_with_command(each))
 
 
+def _dated(each: StatusFindingRow) -> str:
+    return f"{each.says}, since {minute(each.since)}" if each.since else each.says
+
+
 def _with_command(each: StatusFindingRow) -> str:
+    if each.certainty and each.way_out:
+        return f"{_dated(each)}, next: {each.way_out}"
     return f"{each.says}: {each.way_out}" if each.brief == UNFINISHED else each.says
 
 
@@ -413,7 +438,7 @@ def noun(
         _say_unfinished(session, left)
         raise
     results = read_regions(readers, session.without_context.clock, left + GRACE_SECONDS)
-    shown = document(results, host=host)
+    shown = document(results, host=host, options=typed_context(session))
     names = dict.fromkeys(each.region.name for each in results)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
 

@@ -12,13 +12,15 @@ from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
+from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, CoverageFinding, EvidenceKind
 from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity as Coverage
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.known_problems import RECENT, seen_in
+from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.known_problems import RECENT, is_stored, seen_in, stored_finding
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)
@@ -239,30 +241,48 @@ def of_operations(names: Sequence[str]) -> Iterator[StatusFinding]:
         )
 
 
-def of_coverage(cluster: Cluster, report: CoverageReport) -> Iterator[StatusFinding]:
-    """Findings from the cluster's own evidence; equal counts only support the grade inferred."""
+def of_coverage(
+    cluster: Cluster, report: CoverageReport, known: Sequence[CoverageFinding] = ()
+) -> Iterator[StatusFinding]:
+    """Findings from the cluster's own evidence, except counts that `known` problems explain.
+
+    Equal counts only support the grade inferred.
+    """
+    evidence = report.evidence
+    absent = {
+        KEY_METRIC: sum(len(each.references) for each in known if each.cause in (MISSING, LOST, HALF_DELETED)),
+        USER_METRIC: sum(Trouble.COVERAGE in each.says for each in known if each.kind is EvidenceKind.USER),
+    }
+    for each in report.findings:
+        if each.name in evidence.moving or each.kind is EvidenceKind.HSM:
+            continue  # its state or its health says so already
+        counts = evidence.counts.get(each.name, {}).values() if each.kind is EvidenceKind.COUNT and each.hsms else ()
+        if not counts or max(counts) - min(counts) > absent[each.name]:
+            yield of_sync_finding(each)
+    yield from _of_counts(cluster, evidence)
+
+
+def of_sync_finding(found: CoverageFinding, at: datetime | None = None) -> StatusFinding:
+    """A finding of a sync check as every command and screen shows it; `at` is when an earlier check saw it."""
     severities = {
         Coverage.DRIFT: StatusSeverity.CRITICAL,
         Coverage.ATTRIBUTES: StatusSeverity.WARNING,
         Coverage.UNSEEN: StatusSeverity.UNKNOWN,
         Coverage.NOTE: StatusSeverity.WARNING,
     }
-    of_users = {"user", "quorum", "trust anchor"}
-    moving = set(report.evidence.moving)
-    for each in report.findings:
-        if each.name in moving or each.kind is EvidenceKind.HSM:
-            continue  # its state or its health says so already
-        topic = StatusTopic.USERS if each.kind in of_users or each.name == USER_METRIC else StatusTopic.KEYS
-        yield StatusFinding(
-            topic=topic,
-            severity=StatusSeverity.PENDING if _is_replicating(each) else severities[each.severity],
-            brief=f"{topic} differ" if each.severity is Coverage.DRIFT else str(each.kind),
-            says=each.sentence,
-            about=each.name,
-            grade=each.grade,
-            fix=each.repair,
-        )
-    yield from _of_counts(cluster, report.evidence)
+    of_users = found.kind in (EvidenceKind.USER, EvidenceKind.QUORUM, EvidenceKind.ANCHOR)
+    topic = StatusTopic.USERS if of_users or found.name == USER_METRIC else StatusTopic.KEYS
+    return StatusFinding(
+        topic=topic,
+        severity=StatusSeverity.PENDING if _is_replicating(found) else severities[found.severity],
+        brief=f"{topic} differ" if found.severity is Coverage.DRIFT else str(found.kind),
+        says=found.sentence,
+        about=found.name,
+        grade=found.grade,
+        at=at,
+        fix=found.next_command,
+        details=found,
+    )
 
 
 def _is_replicating(finding: CoverageFinding) -> bool:
@@ -297,42 +317,56 @@ LAST_CHECK = "sync check"
 _TOPICS = {USERS: StatusTopic.USERS, POLICIES: StatusTopic.USERS, KEYS: StatusTopic.KEYS}
 
 
-def of_last_check(last: LastCheck | None) -> Iterator[StatusFinding]:
-    """Result of the last sync check, with its age."""
+def of_last_check(facts: Facts, last: LastCheck | None) -> Iterator[StatusFinding]:
+    """Result of the last sync check, with its age. It is no problem beside the problems that it stored."""
     if last is None:
         return
-    says = f"last sync check: {last.says}"
-    severity = StatusSeverity.OK if last.well else StatusSeverity.CRITICAL
-    if last.verdict in ("incomplete", "unknown"):
-        severity = StatusSeverity.UNKNOWN
+    says, brief, fix = f"last sync check: {last.says}", last.verdict, ""
+    if last.well:
+        severity = StatusSeverity.OK
+    elif isinstance(facts.known_problems, Ok) and is_stored(last.at, facts.known_problems.value):
+        severity, brief, says = (
+            StatusSeverity.OK,
+            "checked",
+            "last sync check: what it found is listed until it is fixed",
+        )
+    else:
+        unknown = last.verdict in ("incomplete", "unknown")
+        severity, fix = StatusSeverity.UNKNOWN if unknown else StatusSeverity.CRITICAL, "hsmctl sync check"
     yield StatusFinding(
         topic=StatusTopic.KEYS,
         severity=severity,
-        brief=last.verdict,
+        brief=brief,
         says=says,
         about=LAST_CHECK,
         at=last.at,
         time=last.at,
-        fix="" if last.well else "hsmctl sync check",
+        fix=fix,
     )
 
 
 def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterator[StatusFinding]:
-    """Each recent problem with its age, unless its subject was seen just now or the last sync check names it."""
+    """Each recent problem once, unless its subject was seen just now."""
     seen = seen_in(facts.coverage.value) if isinstance(facts.coverage, Ok) else {}
-    last = facts.last_check.value if isinstance(facts.last_check, Ok) else None
-    for each in problems:
-        named = last is not None and not last.well and last.says.endswith(each.says)
-        if facts.at - each.at <= RECENT and each.subject not in seen and not named:
+    held = isinstance(facts.hold, Ok) and facts.hold.value is not None
+    named = set[object]()
+    for each in sorted(problems, key=lambda each: each.at, reverse=True):
+        if not each.says or facts.at - each.at > RECENT or each.subject in seen:
+            continue
+        found = stored_finding(each)
+        if found is None:
             yield StatusFinding(
-                topic=_TOPICS.get(each.subject, StatusTopic.REACH),
+                topic=_TOPICS.get(each.subject.partition(" ")[0], StatusTopic.REACH),
                 severity=StatusSeverity.CRITICAL,
-                brief="found earlier",
-                says=f"found {age(facts.at - min(each.at, facts.at))} ago: {each.says}",
+                brief="unresolved",
+                says=f"{each.says} (found {age(facts.at - min(each.at, facts.at))} ago)",
                 about=each.subject,
                 at=each.at,
                 fix=each.command,
             )
+        elif found.identity not in named:
+            named.add(found.identity)
+            yield of_sync_finding(found.with_hold(held=held), each.at)
 
 
 def of_journal_losses(losses: Sequence[str]) -> Iterator[StatusFinding]:

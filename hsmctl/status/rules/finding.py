@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.base.evidence import Grade
+from hsmctl.sync.rules.cluster_evidence import CoverageFinding
 
 
 class StatusSeverity(StrEnum):
@@ -61,6 +62,8 @@ class StatusFinding:
     """The time behind it: of the newest backup, or when a certificate expires."""
     figure: float | None = None
     """The number behind it: seconds of age or until expiry, a count, or the used part of a limit."""
+    details: CoverageFinding | None = None
+    """For what a sync check finds: the HSM, since when, the effect, the evidence and the next steps."""
 
 
 def age(time: timedelta | None) -> str:

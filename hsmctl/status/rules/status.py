@@ -70,13 +70,17 @@ class ClusterStatus:
 
 def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
+    earlier = [*_findings_from(StatusTopic.KEYS, "last check", facts.known_problems, partial(of_known_problems, facts))]
+    known = [each.details for each in earlier if each.details]
     found = [
         *of_state(facts.cluster),
         *of_hsms(facts.cluster),
         *of_zones(facts.cluster),
         *_findings_from(StatusTopic.HSM, "health", facts.unhealthy, lambda seen: of_health(facts.cluster, seen)),
-        *_findings_from(StatusTopic.KEYS, "keys", facts.coverage, lambda report: of_coverage(facts.cluster, report)),
-        *_findings_from(StatusTopic.KEYS, "last check", facts.last_check, of_last_check),
+        *_findings_from(
+            StatusTopic.KEYS, "keys", facts.coverage, lambda report: of_coverage(facts.cluster, report, known)
+        ),
+        *_findings_from(StatusTopic.KEYS, "last check", facts.last_check, partial(of_last_check, facts)),
         *_findings_from(
             StatusTopic.KMS, "KMS stores", facts.stores, lambda stores: of_key_stores(facts.cluster, stores)
         ),
@@ -95,7 +99,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
         *_findings_from(StatusTopic.HOLD, "holds", facts.hold, of_hold),
         *_findings_from(StatusTopic.OPERATION, "operations", facts.open_operations, of_operations),
         *_findings_from(StatusTopic.OPERATION, "operations", facts.journal_losses, of_journal_losses),
-        *_findings_from(StatusTopic.KEYS, "last check", facts.known_problems, partial(of_known_problems, facts)),
+        *earlier,
     ]
     order = list(StatusSeverity)
     ranked = tuple(sorted(dict.fromkeys(found), key=lambda each: order.index(each.severity)))

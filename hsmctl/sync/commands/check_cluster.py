@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
@@ -16,12 +18,14 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict, words
+from hsmctl.sync.rules.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, EvidenceSeverity, NextStep, minute
+from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, CoverageVerdict, HsmCounts
 
 LAB_NODE = "lab-node"
 _MOST_SECONDS = 180.0
 """The time limit if none is typed."""
+_EXPLAINED = 3
+"""How many findings are shown with their evidence and steps, unless the output is wide."""
 EVIDENCE_MARKS = {
     EvidenceSeverity.DRIFT: Mark.BAD,
     EvidenceSeverity.ATTRIBUTES: Mark.ATTRIBUTES,
@@ -39,10 +43,10 @@ _LEVELS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EvidenceRow:
-    """One finding: something is wrong, or could not be seen."""
+    """One cause: something is wrong, or could not be seen."""
 
     kind: str
-    """connection, hsm, user, key, quorum, trust anchor, count or audit log."""
+    """connection, hsm, user, key, quorum, trust anchor or count."""
     name: str
     says: str
     severity: str
@@ -52,6 +56,25 @@ class EvidenceRow:
     grade: str
     """reported, or inferred from counts."""
     repair: str | None
+    headline: str
+    """What is wrong and where, as a sentence."""
+    cause: str | None
+    """For a key: missing, lost, half deleted, different, attributes or sharing."""
+    hsms: tuple[str, ...]
+    """The HSMs on which it is wrong; empty if they cannot be named."""
+    candidates: tuple[str, ...]
+    """Other HSMs on which it may be wrong."""
+    certainty: str
+    """How well the HSM is known: certain, probable, candidates or unknown."""
+    since: datetime | None
+    """The earliest time at which it is known to have been wrong."""
+    effect: str | None
+    references: tuple[str, ...]
+    """The key references; two for a key pair."""
+    evidence: tuple[Clue, ...]
+    next_steps: tuple[NextStep, ...]
+    caution: str | None
+    """What must not be done."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +99,16 @@ class Coverage:
     aws_requests: int
     """Requests sent to AWS, including retries."""
     findings: tuple[EvidenceRow, ...]
+    says: str
+    """The result in one sentence."""
+    checked: str
+    """What was checked and what was not, in sentences."""
+    not_checked: str | None
+    as_users: tuple[str, ...]
+    """The crypto users that listed keys."""
+    compared: tuple[ComparedItem, ...]
+    """What agrees, and what was not seen."""
+    hsms: tuple[HsmCounts, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,7 +174,7 @@ def check_evidence(
     code = report.exit_code
     if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
-    return session.show(COVERAGE, _document(report, asked, connection.aws.requests), region=found.region, code=code)
+    return session.show(COVERAGE, _document(report, asked, session), region=found.region, code=code)
 
 
 def find_cluster(session: Session, cluster: str | None) -> Cluster:
@@ -150,7 +183,7 @@ def find_cluster(session: Session, cluster: str | None) -> Cluster:
     return session.connection.account.only(cluster)
 
 
-def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], requests: int) -> Coverage:
+def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], session: Session) -> Coverage:
     evidence = report.evidence
     return Coverage(
         cluster_id=evidence.cluster_id,
@@ -164,12 +197,31 @@ def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], requests
         users=None if evidence.users is None else len(evidence.users),
         keys=None if evidence.keys is None else len(evidence.keys),
         counts=evidence.counts,
-        aws_requests=requests,
-        findings=tuple(map(_row, report.findings)),
+        aws_requests=session.connection.aws.requests,
+        findings=tuple(_row(each, typed_context(session)) for each in report.findings),
+        says=report.headline,
+        checked=report.checked,
+        not_checked=report.not_checked or None,
+        as_users=evidence.as_users,
+        compared=report.compared,
+        hsms=report.hsms,
     )
 
 
-def _row(finding: CoverageFinding) -> EvidenceRow:
+def typed_context(session: Session) -> str:
+    """The typed options that a suggested command needs to work on the same cluster."""
+    flags = session.flags
+    chosen = {
+        "--context": flags.context,
+        "--profile": flags.profile,
+        "--region": flags.region,
+        "--endpoint-url": flags.endpoint_url,
+    }
+    words = [word for option, value in chosen.items() if value for word in (option, value)]
+    return shlex.join(["--lab", *words] if flags.lab else words)
+
+
+def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
     return EvidenceRow(
         kind=finding.kind,
         name=finding.name,
@@ -178,44 +230,84 @@ def _row(finding: CoverageFinding) -> EvidenceRow:
         level=finding.source,
         grade=finding.grade,
         repair=finding.repair or None,
+        headline=finding.sentence,
+        cause=finding.cause or None,
+        hsms=finding.hsms,
+        candidates=finding.candidates,
+        certainty=finding.certainty,
+        since=finding.since,
+        effect=finding.effect or None,
+        references=finding.references,
+        evidence=finding.clues,
+        next_steps=tuple(
+            replace(each, command=f"{each.command} {options}".strip()) if each.command else each
+            for each in finding.steps
+        ),
+        caution=finding.caution or None,
     )
 
 
 def _lines(found: Coverage, page: Page) -> Iterator[str]:
-    yield f"{VERDICTS[found.verdict].glyph} {_says(found)}"
-    yield f"  {found.scope}"
-    yield f"  {counted(found.aws_requests, 'AWS request')}"
-    columns: tuple[Column[EvidenceRow], ...] = (
-        Column(title="", cell=lambda row: EVIDENCE_MARKS[EvidenceSeverity(row.severity)].glyph),
-        Column(title="WHAT", cell=lambda row: row.kind),
-        Column(title="NAME", cell=lambda row: row.name, shrinks=True),
-        Column(title="FOUND", cell=lambda row: row.says),
-        Column(title="BY", cell=lambda row: row.level),
-        Column(title="GRADE", cell=lambda row: row.grade),
-    )
-    if found.findings:
+    if found.verdict == CoverageVerdict.NO_DIFFERENCE_SEEN:
+        yield f"{VERDICTS[found.verdict].glyph} {found.says}. {found.not_checked or ''}".strip()
+    for number, row in enumerate(found.findings):
+        yield f"{EVIDENCE_MARKS[EvidenceSeverity(row.severity)].glyph} {row.headline}"
+        if page.wide or (number < _EXPLAINED and row.severity != EvidenceSeverity.NOTE):
+            yield from _explanation(row)
+    if found.verdict != CoverageVerdict.NO_DIFFERENCE_SEEN:
         yield ""
-        yield from table(columns, found.findings, wide=page.wide, width=page.width)
-        yield from dict.fromkeys(f"repair: {row.repair}" for row in found.findings if row.repair)
+        more = " -o wide explains every problem." if found.findings[_EXPLAINED:] and not page.wide else ""
+        yield f"{found.verdict.capitalize()}. {found.checked}{more}"
+    if page.wide:
+        columns: tuple[Column[HsmCounts], ...] = (
+            Column(title="HSM", cell=lambda row: row.hsm_id),
+            Column(title="ZONE", cell=lambda row: row.zone),
+            Column(title="KEYS", cell=lambda row: "–" if row.keys is None else f"{row.keys:,}", right=True),
+            Column(title="USERS", cell=lambda row: "–" if row.users is None else f"{row.users:,}", right=True),
+        )
+        yield ""
+        yield from table(columns, found.hsms, wide=True, width=page.width)
+        yield f"{found.scope}; {counted(found.aws_requests, 'AWS request')}; reported, not verified"
 
 
-def _says(found: Coverage) -> str:
-    partial = found.keys is not None and not found.full_scope
-    return words(found.verdict, [row.severity for row in found.findings], partial=partial)
+def _explanation(row: EvidenceRow) -> Iterator[str]:
+    """Since when, the effect, the evidence and the next steps."""
+    steps = [
+        f"{each.title}{' (done)' if each.done else ''}{':' if each.command else '.'} {each.command or each.says}"
+        for each in row.next_steps
+    ]
+    parts = {
+        "Since": [f"{minute(row.since)} or earlier"] if row.since else [],
+        "Effect": [row.effect] if row.effect else [],
+        "Evidence": [f"{each.says} ({each.source})" for each in row.evidence],
+        "Next": steps or ([row.repair] if row.repair else []),
+        "Caution": [row.caution] if row.caution else [],
+    }
+    for title, lines in parts.items():
+        yield from (f"  {'' if number else title:<10}{line}" for number, line in enumerate(lines))
+
+
+def _one_line(row: EvidenceRow) -> str:
+    command = next((each.command for each in row.next_steps if each.command and not each.done), row.repair)
+    return (
+        row.headline + (f", since {minute(row.since)}" if row.since else "") + (f", next: {command}" if command else "")
+    )
 
 
 def _verdict(found: Coverage) -> Check:
-    named = ", ".join(f"{row.kind} {row.name} {row.says}" for row in found.findings[:5])
+    named = "; ".join(map(_one_line, found.findings[:5]))
     severities = {"drift": Level.CRITICAL, "attributes": Level.WARNING, "unseen": Level.UNKNOWN, "note": Level.OK}
     cases = [
         Case(
-            labels={"kind": row.kind, "name": row.name, "says": row.says}, level=severities[row.severity], says=row.says
+            labels={"kind": row.kind, "name": row.name, "says": row.says},
+            level=severities[row.severity],
+            says=_one_line(row),
         )
         for row in found.findings
     ]
     figures = {"active": found.active, "findings": len(found.findings)}
     figures |= {} if found.keys is None else {"keys": found.keys}
-    says = f"{_says(found)}: {named}" if named else f"{_says(found)}; {found.scope}"
+    says = f"{found.verdict}: {named}" if named else f"{found.says}. {found.checked}"
     return Check(level=_LEVELS[CoverageVerdict(found.verdict)], says=says, figures=figures, cases=cases)
 
 

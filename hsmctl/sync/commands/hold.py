@@ -80,7 +80,9 @@ LIST = list_view(
 SET: View[HoldRow] = View(
     schema="sync.hold.set@1",
     document=HoldRow,
-    lines=lambda row, _: [f"{Mark.ATTENTION.glyph} {row.cluster} is on hold: hsmctl removes nothing from it"],
+    lines=lambda row, _: [
+        f"{Mark.ATTENTION.glyph} {row.cluster} is on hold. Deletions are blocked until you release the hold."
+    ],
     names=lambda row: [row.cluster],
 )
 RELEASED: View[HoldRow] = View(

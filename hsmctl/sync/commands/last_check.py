@@ -6,7 +6,9 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
 from hsmctl.sync.known_problems import remember
-from hsmctl.sync.rules.known_problems import RECENT, Seen
+from hsmctl.sync.rules.known_problems import RECENT, Seen, is_stored
+
+_NAMED = 3
 
 
 def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
@@ -19,8 +21,9 @@ def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
         return f"last sync check unknown: {error}"
     last = "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies"
     if checks:
-        last = f"last sync check {age(now, checks[-1].at)} ago: {checks[-1].says}"
-    others = [each for each in problems if each.subject not in seen and now - each.at <= RECENT]
+        last = f"last sync check {age(now, checks[-1].at)} ago"
+        last += "" if is_stored(checks[-1].at, problems) else f": {checks[-1].says}"
+    others = [each for each in problems if each.says and each.subject not in seen and now - each.at <= RECENT]
     return "; ".join(
-        [last, *(f"found {age(now, each.at)} ago: {each.says}" for each in others if each.says not in last)]
+        [last, *(f"found {age(now, each.at)} ago: {each.says}" for each in others[:_NAMED] if each.says not in last)]
     )

@@ -23,11 +23,11 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.check_cluster import EVIDENCE_MARKS, EvidenceOptions, find_cluster, levels
+from hsmctl.sync.commands.check_cluster import EVIDENCE_MARKS, LAB_NODE, EvidenceOptions, find_cluster, levels
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport, words
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.comparison import Report
 
 
@@ -53,24 +53,23 @@ def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tu
 def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
     was = None if before is None else str(before.verdict)
     if was != after.verdict:
-        says = words(after.verdict, [finding.severity for finding in after.findings], partial=after.partial)
+        says = f"{after.verdict}: {after.headline}" if after.problems else after.headline
         yield SyncChange(kind=SyncChangeKind.VERDICT, subject="", before=was, after=after.verdict, says=says)
     old, new = _by_subject(before), _by_subject(after)
     for place in {**old, **new}:
         gone, found = old.get(place), new.get(place)
-        if gone != found:
+        if not (gone and found) or (gone.severity, gone.sentence) != (found.severity, found.sentence):
             yield SyncChange(
                 kind=SyncChangeKind.FINDING,
                 subject=" ".join(place[:2]),
                 before=gone.severity if gone else FINE,
                 after=found.severity if found else FINE,
-                says=found.says if found else "",
+                says=", next: ".join(filter(None, (found.sentence, found.next_command))) if found else "",
             )
 
 
 def _by_subject(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
-    """The findings; one that says something else about the same subject is another one."""
-    return {(str(each.kind), each.name, each.says): each for each in (report.findings if report else ())}
+    return {each.identity: each for each in (report.findings if report else ())}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,18 +103,25 @@ class ChangeRow:
     multiple=True,
     help="Watch only this replica, as in sync check. Repeatable.",
 )
+@click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="Evidence, as in sync check.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time from one check to the next.")
 @timeout_option("10s", "Time limit for each check.")
 @click.option(
     "--count", type=click.IntRange(min=1), help="Stop after this many checks, with the exit code of the last one."
 )
 def watch_sync(
-    session: Session, cluster: str | None, names: tuple[str, ...], every: float, deadline: float, count: int | None
+    session: Session,
+    cluster: str | None,
+    names: tuple[str, ...],
+    via: str | None,
+    every: float,
+    deadline: float,
+    count: int | None,
 ) -> int:
     """Check repeatedly and write one line for each change.
 
-    A real cluster is checked as by sync check; of a lab or of tokens, every replica is read. The lines are JSON unless
-    -o is given. Ctrl-C stops it.
+    A real cluster is checked as by sync check; of a lab or of tokens, every replica is read, unless --via chooses other
+    evidence. The lines are JSON unless -o is given. Ctrl-C stops it.
     """
     if "output" not in session.typed and session.out.query is None:
         session.out.format = Format.JSONL
@@ -123,9 +129,9 @@ def watch_sync(
 
     clock = session.connection.clock
     news_of: Iterator[tuple[Report | CoverageReport | HsmctlError, tuple[SyncChange, ...]]]
-    if session.connection.context.kind is ContextKind.AWS and (
-        asked := levels(session, EvidenceOptions(replicas=bool(names)))
-    ):
+    if via is None and session.connection.context.kind is ContextKind.LAB:
+        via = LAB_NODE
+    if asked := levels(session, EvidenceOptions(via=via, replicas=bool(names))):
         checks = cluster_checks(session, cluster, asked, deadline)
         news_of = watched(checks, evidence_changes, clock, every=every, count=count)
     else:

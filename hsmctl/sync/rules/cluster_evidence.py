@@ -1,6 +1,6 @@
 """Evidence about the keys, users and policies of a real cluster.
 
-To its clients a CloudHSM cluster is one replica, so this evidence cannot name the HSM that lacks a key. The service
+To its clients a CloudHSM cluster is one token, so no single source names the HSM that lacks a key. The service
 reports `full` or `inconsistent` for the HSMs that a client host is connected to, and AWS counts objects on each HSM.
 Whatever could not be read is reported as such and never counts as equal.
 """
@@ -8,21 +8,24 @@ Whatever could not be read is reported as such and never counts as equal.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
+from datetime import UTC, datetime
 from enum import StrEnum
 
+from hsmctl.aws.metrics import Samples
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Grade
-from hsmctl.cluster.rules.audit_log import MissedChange
+from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 
 KEY_METRIC = "HsmKeysTokenOccupied"
 USER_METRIC = "HsmUsersAvailable"
-"""CloudWatch's metrics per HSM (user guide, hsm-metrics-cw)."""
-_COUNTED = {KEY_METRIC: "token keys by count", USER_METRIC: "free user slots by count"}
-"""For users, CloudWatch reports how many more an HSM can take."""
+"""CloudWatch's metrics per HSM (user guide, hsm-metrics-cw). For users, it is how many more an HSM can take."""
+_NAMED = 3
+"""The most HSMs that a sentence names."""
 
 SESSION = "session"
 """The coverage of a session key, which exists on one HSM only."""
@@ -57,7 +60,6 @@ class EvidenceKind(StrEnum):
     QUORUM = "quorum"
     ANCHOR = "trust anchor"
     COUNT = "count"
-    AUDIT = "audit log"
 
 
 class EvidenceSeverity(StrEnum):
@@ -69,9 +71,51 @@ class EvidenceSeverity(StrEnum):
     NOTE = "note"
 
 
+class Certainty(StrEnum):
+    """How well the HSM of a finding is known."""
+
+    CERTAIN = "certain"
+    PROBABLE = "probable"
+    CANDIDATES = "candidates"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class Clue:
+    """One link in the chain of evidence behind a finding."""
+
+    title: str
+    says: str
+    source: str
+    """cloudhsm-cli, CloudWatch or audit log; inferred for the conclusion."""
+
+
+class StepAction(StrEnum):
+    """What a next step does."""
+
+    HOLD = "hold"
+    WAIT = "wait"
+    CHECK = "check"
+    EVIDENCE = "evidence"
+    RELEASE = "release"
+    REPAIR = "repair"
+
+
+@dataclass(frozen=True, slots=True)
+class NextStep:
+    """One thing to do about a finding."""
+
+    action: StepAction
+    title: str
+    says: str
+    command: str = ""
+    """The command with its arguments; empty if there is nothing to run."""
+    done: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class CoverageFinding:
-    """One finding: something is wrong, or could not be seen."""
+    """One cause: something is wrong, or could not be seen."""
 
     kind: EvidenceKind
     name: str
@@ -81,12 +125,61 @@ class CoverageFinding:
     grade: Grade = Grade.REPORTED
     repair: str = ""
     """The command that repairs it; empty if there is none."""
+    _: KW_ONLY
+    headline: str = ""
+    """What is wrong and where, as a sentence; empty if the name and `says` are enough."""
+    cause: str = ""
+    """For a key: missing, lost, half deleted, different, attributes or sharing."""
+    hsms: tuple[str, ...] = ()
+    """The HSMs on which it is wrong."""
+    candidates: tuple[str, ...] = ()
+    """Other HSMs on which it may be wrong."""
+    certainty: Certainty = Certainty.UNKNOWN
+    since: datetime | None = None
+    """The earliest time at which it is known to have been wrong."""
+    effect: str = ""
+    references: tuple[str, ...] = ()
+    """The key references; two for a key pair."""
+    facts: tuple[tuple[str, str], ...] = ()
+    """Names and values that describe the key."""
+    clues: tuple[Clue, ...] = ()
+    steps: tuple[NextStep, ...] = ()
+    caution: str = ""
+    """What must not be done."""
+    listed_by: str = ""
+    """The crypto user whose login showed it."""
 
     @property
     def sentence(self) -> str:
-        """The finding in one line; a CloudWatch metric is described, not named."""
+        """The finding in one line."""
         named = self.name if self.kind is EvidenceKind.HSM else f"{self.kind} {self.name}"
-        return f"{_COUNTED.get(self.name) or named}: {self.says}"
+        return self.headline or f"{named}: {self.says}"
+
+    @property
+    def identity(self) -> tuple[str, str, str]:
+        """What stays the same from one check to the next."""
+        return self.kind, self.name, self.references[0] if self.references else self.listed_by
+
+    @property
+    def next_command(self) -> str:
+        """The command of the first step that is not done."""
+        return next((each.command for each in self.steps if each.command and not each.done), self.repair)
+
+    def with_hold(self, *, held: bool) -> CoverageFinding:
+        """The finding with its step that sets a hold marked as done or not."""
+        steps = (replace(each, done=held) if each.action is StepAction.HOLD else each for each in self.steps)
+        return replace(self, steps=tuple(steps))
+
+
+def some_hsms(hsm_ids: Sequence[str]) -> str:
+    """The first HSMs, and the number of the others."""
+    more = f" and {len(hsm_ids) - _NAMED} more" if hsm_ids[_NAMED:] else ""
+    return ", ".join(hsm_ids[:_NAMED]) + more
+
+
+def minute(moment: datetime) -> str:
+    """A time to the minute, as exact as counts are."""
+    return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,6 +189,12 @@ class ClusterEvidence:
     cluster_id: str
     active: tuple[str, ...]
     """The ids of the ACTIVE HSMs."""
+    at: datetime | None = None
+    """When it was read."""
+    zones: Mapping[str, str] = field(default_factory=dict)
+    """The Availability Zone of each HSM."""
+    hsm_type: str = ""
+    on_hold: bool = False
     moving: tuple[str, ...] = ()
     """The ids of HSMs that are being added or removed."""
     degraded: tuple[str, ...] = ()
@@ -104,8 +203,10 @@ class ClusterEvidence:
     """The ids of ACTIVE HSMs that CloudWatch reports as unhealthy; read only if an HSM seems to be silent."""
     counts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """The latest CloudWatch values by metric and HSM."""
+    series: Mapping[str, Samples] = field(default_factory=dict)
+    """All values that were read, by metric."""
     lasting: frozenset[str] = frozenset()
-    """The metrics in which two HSMs differed during the whole period that was read."""
+    """The metrics in which two HSMs differed throughout the last 15 minutes."""
     host: str = ""
     connected: int | None = None
     users: tuple[HsmUser, ...] | None = None
@@ -113,6 +214,13 @@ class ClusterEvidence:
     values: QuorumValues | None = None
     tokens: Sequence[QuorumToken] = ()
     as_user: str = ""
+    """The first crypto user that logged in."""
+    other_users: tuple[str, ...] = ()
+    """The further crypto users that listed keys."""
+    listed_by: Mapping[str, str] = field(default_factory=dict)
+    """Which of these listed a key that the first does not see, by its reference."""
+    failed_logins: Mapping[str, HsmctlError] = field(default_factory=dict)
+    """Why the login of a crypto user was denied."""
     enforcement: str = ""
     """none, cluster, or another word of the service; empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None
@@ -120,5 +228,30 @@ class ClusterEvidence:
     """The number of keys that the user can see, as the service reports it."""
     failures: Mapping[EvidenceLevel, str] = field(default_factory=dict)
     """Why a level of evidence could not be read."""
-    missed: tuple[MissedChange, ...] = ()
-    """Changes that are missing in an HSM's audit log; read only if users or quorum values differ."""
+    logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
+    """The audit log of each HSM; read only if it can show which HSM causes a finding."""
+    listed_at: tuple[datetime, ...] = ()
+    """When earlier checks listed the same missing keys."""
+
+    @property
+    def as_users(self) -> tuple[str, ...]:
+        """The crypto users that logged in."""
+        return (self.as_user, *self.other_users) if self.as_user else ()
+
+    @property
+    def missing_keys(self) -> tuple[ReportedKey, ...]:
+        """The token keys that are not on every connected HSM."""
+        return tuple(key for key in self.keys or () if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
+
+    @property
+    def sees_every_hsm(self) -> bool:
+        """Whether the client host is connected to exactly the HSMs that have counts, and none comes or goes."""
+        return self.connected == len(self.active) and not (self.moving or self.degraded or self.unhealthy)
+
+    @property
+    def sees_every_key(self) -> bool:
+        """Whether the keys of every crypto user were listed."""
+        if self.users is None or self.keys is None or (self.total or 0) > len(self.keys):
+            return False
+        others = (user for user in self.users if user.name not in map(str.lower, self.as_users))
+        return all(user.role == Role.ADMIN or user.role.startswith("internal") for user in others)

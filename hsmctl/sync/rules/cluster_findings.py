@@ -2,53 +2,90 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
-from hsmctl.aws.metrics import Samples
+from hsmctl.base.errors import PinRefused
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import shell_word
+from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumValues, approvers, disputed, largest
-from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN, HsmUser, Role, Trouble
+from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
-    REPAIRABLE,
-    SESSION,
     USER_METRIC,
+    Certainty,
     ClusterEvidence,
     CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
+    NextStep,
+    StepAction,
 )
+from hsmctl.sync.rules.count_gaps import count_gaps, odd_ones
+from hsmctl.sync.rules.key_findings import key_findings
+from hsmctl.sync.rules.key_location import KeyLocator
+from hsmctl.sync.rules.user_findings import explains_user_counts, missed_clue, user_findings
 
-_MATERIAL = frozenset(
-    {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
-)
-"""Attributes of the key value. If they differ, HSMs hold different keys under one reference."""
+_COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
 
 
 def cluster_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """Every finding, in the order of the checks."""
+    """One finding for each cause, in the order of the checks. Counts that a key or user explains are its evidence."""
+    locator = KeyLocator(evidence)
     yield from _connections(evidence)
+    yield from _logins(evidence)
     yield from _sick_hsms(evidence)
     yield from _silent_counts(evidence)
-    yield from _counts(evidence)
-    yield from _users(evidence.users or ())
+    for metric, explained in ((KEY_METRIC, locator.explains_counts), (USER_METRIC, explains_user_counts(evidence))):
+        if not explained:
+            yield _counts(evidence, metric)
+    yield from user_findings(evidence)
     if evidence.users is not None and evidence.values:
-        yield from _quorum(evidence.users, evidence.values)
+        yield from _quorum(evidence, evidence.users, evidence.values)
     yield from _mtls(evidence)
-    for key in evidence.keys or ():
-        yield from _key(key)
-    yield from _missed_changes(evidence)
+    yield from key_findings(evidence, locator)
+
+
+def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """Crypto users who could not log in, unless the finding about the user says why."""
+    troubled = {user.name for user in evidence.users or () if user.troubles}
+    level, cluster = EvidenceLevel.LOGIN, evidence.cluster_id
+    for user, error in evidence.failed_logins.items():
+        if user in troubled:
+            continue
+        name = shell_word(user)
+        found = CoverageFinding(
+            EvidenceKind.CONNECTION,
+            level,
+            str(error),
+            EvidenceSeverity.UNSEEN,
+            level,
+            headline=f"Could not log in as {user}: {error.why or error.what}",
+            effect="Its keys were not checked.",
+        )
+        if isinstance(error, PinRefused):
+            says = "If the context has the right password, an HSM has another one."
+            change = f"hsmctl user change-password {name} --cluster {cluster}"
+            steps = (
+                NextStep(StepAction.REPAIR, "Set the password on every HSM", says, change),
+                NextStep(StepAction.REPAIR, "Clear the failed-login guard", "", f"hsmctl login reset {name}"),
+                NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
+            )
+            found = replace(found, steps=steps, listed_by=user)
+        elif error.hint:
+            found = replace(found, effect=f"{found.effect} Next: {error.hint}")
+        yield found
 
 
 def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """Levels of evidence that failed, and HSMs that the client host does not see."""
     kind, connected, active = EvidenceKind.CONNECTION, evidence.connected, len(evidence.active)
     for level, why in evidence.failures.items():
-        yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level)
+        if why not in map(str, evidence.failed_logins.values()):
+            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level)
     if connected is not None and connected < active - len(evidence.unhealthy):
         says = f"connected to {connected} of {active} ACTIVE HSMs; its report covers only those"
         repair = f"hsmctl net probe --client {shell_word(evidence.host)}"
@@ -76,45 +113,45 @@ def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         silent = sorted({*evidence.active} - {*counts, *evidence.unhealthy})
         if silent and not (connected and reported.get(metric)):
             says = f"{', '.join(silent)} did not publish the metric recently"
-            yield CoverageFinding(EvidenceKind.COUNT, metric, says, EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL)
+            headline = f"CloudWatch has no recent count of {_COUNTED[metric]} for {', '.join(silent)}"
+            severity, level = EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL
+            yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
 
 
-def _counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _counts(evidence: ClusterEvidence, metric: str) -> CoverageFinding:
     """Counts that differ between HSMs. They are minutes old, so they are a hint and not a proof."""
-    for metric, counts in evidence.counts.items():
-        seen = {hsm_id: number for hsm_id, number in counts.items() if hsm_id in evidence.active}
-        if len(set(seen.values())) > 1:
-            severity = EvidenceSeverity.DRIFT if metric in evidence.lasting else EvidenceSeverity.NOTE
-            level, grade = EvidenceLevel.CONTROL, Grade.INFERRED
-            yield CoverageFinding(EvidenceKind.COUNT, metric, odd_ones(seen), severity, level, grade)
+    counts, lasts = evidence.counts[metric], metric in evidence.lasting
+    fullest = max(counts.values()) if metric == KEY_METRIC else min(counts.values())
+    gaps = count_gaps(evidence.series.get(metric, {}), evidence.active)
+    listed = (evidence.keys if metric == KEY_METRIC else evidence.users) is not None
+    effect = "A key or user is not on every HSM; removing an HSM can destroy its last copy."
+    if listed:
+        effect = "The listing does not explain this: the counts are late, or keys of other crypto users differ."
+    says = "After adding the other crypto users to crypto_users." if listed else "It names the key or user."
+    copying = "" if lasts else "; a copy may be in progress"
+    return CoverageFinding(
+        EvidenceKind.COUNT,
+        metric,
+        odd_ones(counts),
+        EvidenceSeverity.DRIFT if lasts else EvidenceSeverity.NOTE,
+        EvidenceLevel.CONTROL,
+        Grade.INFERRED,
+        headline=f"The HSMs have different numbers of {_COUNTED[metric]}: {odd_ones(counts)}{copying}",
+        hsms=tuple(sorted(hsm_id for hsm_id, count in counts.items() if count != fullest)),
+        certainty=Certainty.PROBABLE,
+        since=gaps.since if gaps and any(gaps.gaps.values()) else None,
+        effect=effect,
+        steps=(NextStep(StepAction.CHECK, "Run a sync check", says, f"hsmctl sync check {evidence.cluster_id}"),),
+    )
 
 
-def odd_ones(counts: Mapping[str, int]) -> str:
-    """The counts with their HSMs, rarest count first: `32 on hsm-1; 5,310 on the 2 others`."""
-    holders: dict[int, list[str]] = {}
-    for hsm_id, number in sorted(counts.items()):
-        holders.setdefault(number, []).append(hsm_id)
-    *odd, (common, others) = sorted(holders.items(), key=lambda each: (len(each[1]), each[0]))
-    rest = others[0] if len(others) == 1 else f"the {len(others)} others"
-    return "; ".join([*(f"{number:,} on {', '.join(names)}" for number, names in odd), f"{common:,} on {rest}"])
-
-
-def _users(users: Sequence[HsmUser]) -> Iterator[CoverageFinding]:
-    """Users who are locked or differ between HSMs."""
-    for user in users:
-        for trouble in user.troubles:
-            known = trouble is not Trouble.UNKNOWN
-            severity = EvidenceSeverity.DRIFT if known else EvidenceSeverity.UNSEEN
-            repair = f"hsmctl {trouble.repair} {shell_word(user.name)}" if known else ""
-            yield CoverageFinding(EvidenceKind.USER, user.name, trouble, severity, EvidenceLevel.HOST, repair=repair)
-
-
-def _quorum(users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
+def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
     """Quorum values that differ between HSMs, and fewer approvers than the largest value plus one."""
     kind, level = EvidenceKind.QUORUM, EvidenceLevel.HOST
     for service in disputed(values):
         says, repair = "the HSMs require different numbers of approvals", f"hsmctl quorum set {service} NUMBER"
-        yield CoverageFinding(kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair)
+        clues = tuple(missed_clue(each) for each in missed(evidence.logs) if not each.user)
+        yield CoverageFinding(kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues)
     needed, able = largest(values), len(approvers(users))
     if needed and able <= needed:
         admins = sum(user.role == Role.ADMIN for user in users)
@@ -139,47 +176,3 @@ def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 def _severity(coverage: str) -> EvidenceSeverity:
     """The severity of a coverage that is not full."""
     return EvidenceSeverity.UNSEEN if coverage == UNKNOWN else EvidenceSeverity.DRIFT
-
-
-def _key(key: ReportedKey) -> Iterator[CoverageFinding]:
-    """The findings about one key. A missing or different key value has no repair: that would change the key itself."""
-
-    def finding(says: str, severity: EvidenceSeverity, repair: str = "") -> CoverageFinding:
-        name = key.label or key.reference
-        return CoverageFinding(EvidenceKind.KEY, name, says, severity, EvidenceLevel.LOGIN, repair=repair)
-
-    if key.coverage not in (FULL, SESSION):
-        yield finding(f"coverage {key.coverage} ({key.reference})", _severity(key.coverage))
-    for user, coverage in {**key.owners, **key.shared}.items():
-        if coverage not in (FULL, SESSION):
-            shared, name = user in key.shared and user not in key.owners, shell_word(user)
-            repair = f"hsmctl sync repair {key.reference} --share {name} (or --unshare {name})" if shared else ""
-            yield finding(f"coverage {coverage} for {user}", EvidenceSeverity.DRIFT, repair)
-    if material := [each for each in key.differing if each in _MATERIAL]:
-        yield finding(f"different key value: {', '.join(material)} {INCONSISTENT}", EvidenceSeverity.DRIFT)
-    if others := [each for each in key.differing if each not in _MATERIAL]:
-        mendable = next((each for each in others if each in REPAIRABLE), "")
-        repair = f"hsmctl sync repair {key.reference} --set {mendable}=VALUE" if mendable else ""
-        yield finding(f"{', '.join(others)} {INCONSISTENT}", EvidenceSeverity.ATTRIBUTES, repair)
-
-
-def _missed_changes(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """The HSM whose audit log lacks a change of a user who differs. It is a hint only: log entries can get lost."""
-    differing = {user.name for user in evidence.users or () if not user.sound}
-    differing |= {""} if disputed(evidence.values or {}) else set()
-    for each in evidence.missed:
-        if each.user.lower() in differing:
-            says = f"{each.hsm_id} did not log: {each.what}, {each.at:%Y-%m-%d %H:%M} UTC ({each.others} did)"
-            severity, level, grade = EvidenceSeverity.NOTE, EvidenceLevel.CONTROL, Grade.INFERRED
-            yield CoverageFinding(EvidenceKind.AUDIT, each.user or "quorum", says, severity, level, grade)
-
-
-def latest(samples: Samples) -> Mapping[str, int]:
-    """The latest value of each HSM."""
-    return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
-
-
-def differs_throughout(samples: Samples) -> bool:
-    """Whether two HSMs differed during the whole period. A short difference is normal after a key was created."""
-    spans = [[each.value for each in values] for values in samples.values() if values]
-    return bool(spans) and max(min(span) for span in spans) > min(max(span) for span in spans)

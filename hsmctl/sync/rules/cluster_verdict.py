@@ -5,19 +5,25 @@ A known error counts more than missing evidence. Reported evidence alone never l
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from enum import StrEnum
 
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, user_names
 from hsmctl.sync.rules.cluster_evidence import (
     KEY_METRIC,
+    USER_METRIC,
     ClusterEvidence,
     CoverageFinding,
+    EvidenceKind,
     EvidenceSeverity,
 )
 from hsmctl.sync.rules.cluster_findings import cluster_findings
+from hsmctl.sync.rules.count_gaps import gap_series
+from hsmctl.token.rules.hsm_limits import limits
 
 
 class CoverageVerdict(StrEnum):
@@ -39,6 +45,31 @@ _EXITS: Mapping[CoverageVerdict, ExitCode] = {
 }
 
 
+@dataclass(frozen=True, slots=True)
+class ComparedItem:
+    """Things of one kind in which the check found nothing, or which it could not see."""
+
+    item: str
+    result: str
+    checked: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HsmCounts:
+    """What CloudWatch counts on one HSM."""
+
+    hsm_id: str
+    zone: str
+    keys: int | None
+    users: int | None
+    at: datetime | None
+    """The time of the key count."""
+    gaps: tuple[Sample, ...]
+    """How many keys it had fewer than the fullest HSM, for each minute of the last hour."""
+    suspected: bool
+    """Whether a finding names it."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoverageReport:
     """The verdict on a cluster, with the facts behind it."""
@@ -51,26 +82,100 @@ class CoverageReport:
     full_scope: bool
 
     @property
-    def partial(self) -> bool:
-        """Whether only some of the keys were visible."""
-        return self.evidence.keys is not None and not self.full_scope
-
-    @property
     def exit_code(self) -> ExitCode:
         """The verdict as an exit code."""
         return _EXITS[self.verdict]
 
+    @property
+    def problems(self) -> tuple[CoverageFinding, ...]:
+        """The findings that decide the verdict, worst first."""
+        return tuple(each for each in self.findings if each.severity is not EvidenceSeverity.NOTE)
 
-def words(verdict: str, severities: Sequence[str], *, partial: bool = False) -> str:
-    """The verdict with the number of findings. `partial` says that only some of the keys were visible."""
-    if verdict in (CoverageVerdict.NOT_IN_SYNC, CoverageVerdict.ATTRIBUTES_DIFFER):
-        drift = sum(each in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES) for each in severities)
-        return f"{verdict}: {counted(drift, 'finding')}"
-    unseen = sum(each == EvidenceSeverity.UNSEEN for each in severities)
-    if verdict in (CoverageVerdict.INCOMPLETE, CoverageVerdict.UNKNOWN) and unseen:
-        return f"{verdict}: {counted(unseen, 'thing')} not seen"
-    said = "visible keys agree" if partial and verdict == CoverageVerdict.NO_DIFFERENCE_SEEN else verdict
-    return f"{said} (reported, not proved)"
+    @property
+    def headline(self) -> str:
+        """The result in one sentence: the worst problem, or what agrees."""
+        if problems := self.problems:
+            more = f" (and {counted(len(problems) - 1, 'more problem')})" if problems[1:] else ""
+            return problems[0].sentence + more
+        evidence = self.evidence
+        things = [
+            counted(len(part), noun)
+            for noun, part in (("key", evidence.keys), ("user", evidence.users))
+            if part is not None
+        ]
+        what = " and ".join(things) or "the counts of keys and users"
+        if not things and self.findings:
+            return f"No lasting differences found in {what}"
+        return f"No differences found in {what} on {counted(len(evidence.active), 'HSM')}"
+
+    @property
+    def checked(self) -> str:
+        """What was checked and what was not, in sentences."""
+        evidence = self.evidence
+        if evidence.keys is None:
+            return self.not_checked
+        did = (
+            f"Checked {counted(len(evidence.keys), 'key')} as {user_names(evidence.as_users)} through {evidence.host}."
+        )
+        return f"{did} {self.not_checked}".strip()
+
+    @property
+    def not_checked(self) -> str:
+        """What was not checked, as a sentence; empty if nothing was left out."""
+        evidence = self.evidence
+        if evidence.keys is None:
+            what = "Keys" if evidence.users is not None else "Keys, users and policies"
+            return f"{what} were not listed{', only counted' if evidence.counts.get(KEY_METRIC) else ''}."
+        if hidden := _hidden(evidence):
+            return f"{counted(hidden, 'key')} of other users {'was' if hidden == 1 else 'were'} compared by count only."
+        return ""
+
+    @property
+    def compared(self) -> tuple[ComparedItem, ...]:
+        """What agrees and what was not seen; the findings are the rest."""
+        return tuple(_compared(self.evidence, self.problems))
+
+    @property
+    def hsms(self) -> tuple[HsmCounts, ...]:
+        """The counts of each ACTIVE HSM."""
+        evidence = self.evidence
+        keys, free = (evidence.counts.get(metric, {}) for metric in (KEY_METRIC, USER_METRIC))
+        series = evidence.series.get(KEY_METRIC, {})
+        gaps = gap_series(series, [name for name in evidence.active if name in keys])
+        named = {name for each in self.problems for name in each.hsms}
+        return tuple(
+            HsmCounts(
+                hsm_id=name,
+                zone=evidence.zones.get(name, ""),
+                keys=keys.get(name),
+                users=limits(evidence.hsm_type).users - free[name] if name in free else None,
+                at=series[name][-1].at if series.get(name) else None,
+                gaps=gaps.get(name, ()),
+                suspected=name in named,
+            )
+            for name in evidence.active
+        )
+
+
+def _hidden(evidence: ClusterEvidence) -> int:
+    """How many keys the HSMs count beyond those that were listed."""
+    return max(0, max(evidence.counts.get(KEY_METRIC, {}).values(), default=0) - len(evidence.keys or ()))
+
+
+def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
+    everywhere = "on every HSM" if (evidence.connected or 0) >= len(evidence.active) else "on every connected HSM"
+    parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
+    for kind, part in parts.items():
+        wrong = sum(len(each.references) or 1 for each in problems if each.kind is kind)
+        if part is None:
+            yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False)
+        elif len(part) > wrong:
+            yield ComparedItem(counted(len(part) - wrong, f"other {kind}" if wrong else kind), everywhere, checked=True)
+    if not any(each.kind is EvidenceKind.QUORUM for each in problems):
+        read = evidence.values is not None
+        yield ComparedItem("Quorum settings", "match" if read else "not checked", checked=read)
+    if evidence.keys is not None and (hidden := _hidden(evidence)):
+        yield ComparedItem(counted(hidden, "key"), f"not visible to {user_names(evidence.as_users)}", checked=False)
 
 
 def judge(evidence: ClusterEvidence) -> CoverageReport:
@@ -93,7 +198,7 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     if evidence.keys is None:
         return f"{'; '.join(parts)}; keys not read", False
     seen = len(evidence.keys)
-    parts.append(f"{seen:,} keys seen as {evidence.as_user}")
+    parts.append(f"{seen:,} keys seen as {user_names(evidence.as_users)}")
     on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
     if on_hsms is not None and on_hsms > seen:
         parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - seen:,} not visible: unproven")

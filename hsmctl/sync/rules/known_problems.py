@@ -1,37 +1,159 @@
-"""Problems that one command found and others show, until a command sees the same subject without them."""
+"""Problems that one command found and others show, until a repair or a check that could have seen them clears them."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from datetime import timedelta
+import hashlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+from typing import Any
 
-from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
-from hsmctl.sync.rules.cluster_evidence import EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.base.evidence import Grade
+from hsmctl.base.json_encoding import encoded
+from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
+from hsmctl.sync.rules.cluster_evidence import (
+    Certainty,
+    Clue,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+    NextStep,
+    StepAction,
+)
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""
+CHECK, LISTING = "check", "listing"
+"""Subjects of notes, which are no problems: when the problems of a whole check were last stored, and when checks listed
+the same missing keys."""
+_MOST = 100
+"""The most problems that are stored about one subject."""
+_LISTINGS, _BETWEEN_LISTINGS = 13, timedelta(minutes=5)
+"""The times of an hour of listings are kept, as far back as counts are read."""
 
-Seen = Mapping[str, Sequence[str]]
+Seen = Mapping[str, Sequence[CoverageFinding | str]]
 """The problems of each subject that a command can judge; none if it is fine."""
+
+
+def keys_of(user: str) -> str:
+    """The subject of the keys that a crypto user lists. A check as another user cannot clear their problems."""
+    return f"{KEYS} of {user}"
+
+
+def login_of(user: str) -> str:
+    """The subject of a crypto user's password."""
+    return f"login of {user}"
 
 
 def seen_in(report: CoverageReport) -> Seen:
     """What a check can say about each subject. One that was not seen on every HSM is never fine."""
     evidence = report.evidence
+    read: dict[str, object] = {USERS: evidence.users, POLICIES: evidence.anchors, KEYS: evidence.keys}
+    read |= {subject(user): evidence.keys for user in evidence.as_users for subject in (keys_of, login_of)}
     everywhere = (evidence.connected or 0) >= len(evidence.active)
-    read = {USERS: evidence.users, POLICIES: evidence.anchors, KEYS: evidence.keys}
-    unseen = {_subject(each.source, each.kind) for each in report.findings if each.severity is EvidenceSeverity.UNSEEN}
-    seen = {name: list[str]() for name, part in read.items() if part is not None and everywhere and name not in unseen}
-    for each in report.findings:
-        wrong = each.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
-        if wrong and (subject := _subject(each.source, each.kind)):
-            seen.setdefault(subject, []).append(each.sentence)
+    unseen = {subject_of(each) for each in report.findings if each.severity is EvidenceSeverity.UNSEEN}
+    seen: dict[str, list[CoverageFinding]] = {
+        name: [] for name, part in read.items() if part is not None and everywhere and name not in unseen
+    }
+    for each in filter(is_kept, report.findings):
+        seen.setdefault(subject_of(each), []).append(each)
     return seen
 
 
-def _subject(source: EvidenceLevel, kind: EvidenceKind) -> str:
+def is_kept(finding: CoverageFinding) -> bool:
+    """Whether a finding is stored for commands that do not read its subject."""
+    wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
+    return bool(subject_of(finding)) and (
+        wrong or (finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by))
+    )
+
+
+def subject_of(finding: CoverageFinding) -> str:
     """The subject of a finding; empty for what AWS reports, which `status` reads itself."""
-    if source is EvidenceLevel.HOST:
-        return USERS if kind is EvidenceKind.USER else POLICIES
-    return KEYS if source is EvidenceLevel.LOGIN else ""
+    if finding.source is EvidenceLevel.HOST:
+        return USERS if finding.kind is EvidenceKind.USER else POLICIES
+    if finding.listed_by:
+        return (keys_of if finding.kind is EvidenceKind.KEY else login_of)(finding.listed_by)
+    return KEYS if finding.source is EvidenceLevel.LOGIN else ""
+
+
+def is_stored(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
+    """Whether the problems of a check were stored one by one. Then those count, and not its verdict."""
+    return any(each.subject == CHECK and each.at == checked_at for each in known)
+
+
+def to_store(seen: Seen, known: Sequence[KnownProblem], now: datetime) -> Iterator[KnownProblem]:
+    """The problems as they are stored."""
+    first_seen = _first_seen(known)
+    for subject, found in seen.items():
+        for each in found[:_MOST]:
+            if isinstance(each, str):
+                yield KnownProblem(subject, now, each)
+            else:
+                yield KnownProblem(subject, now, each.sentence, encoded(_dated(each, first_seen, now)))
+        if more := len(found[_MOST:]):
+            yield KnownProblem(subject, now, f"{more:,} more problems with {subject}")
+
+
+def dated(report: CoverageReport, known: Sequence[KnownProblem], now: datetime) -> CoverageReport:
+    """The report, with each problem as old as the first check that found it, unless its evidence is older."""
+    first_seen = _first_seen(known)
+    found = (_dated(each, first_seen, now) if is_kept(each) else each for each in report.findings)
+    return replace(report, findings=tuple(found))
+
+
+def _first_seen(known: Sequence[KnownProblem]) -> Mapping[object, datetime]:
+    return {found.identity: found.since or each.at for each in known if (found := stored_finding(each))}
+
+
+def _dated(finding: CoverageFinding, first_seen: Mapping[object, datetime], now: datetime) -> CoverageFinding:
+    return replace(finding, since=min(finding.since or now, first_seen.get(finding.identity, now)))
+
+
+def listed_at(evidence: ClusterEvidence, known: Sequence[KnownProblem]) -> tuple[datetime, ...]:
+    """When earlier checks listed exactly these missing keys, with no other result in between."""
+    for each in known:
+        match each.details:
+            case {"keys": digest, "times": [*times]} if each.subject == LISTING and digest == _digest(evidence):
+                return tuple(map(datetime.fromisoformat, times))
+    return ()
+
+
+def listing_note(evidence: ClusterEvidence, now: datetime) -> KnownProblem:
+    """The note that this check listed these missing keys."""
+    times = evidence.listed_at
+    if not times or now - times[-1] >= _BETWEEN_LISTINGS:
+        times = (*times, now)[-_LISTINGS:]
+    return KnownProblem(LISTING, now, "", encoded({"keys": _digest(evidence), "times": times}))
+
+
+def _digest(evidence: ClusterEvidence) -> str:
+    names = (*sorted(key.reference for key in evidence.missing_keys), *sorted(evidence.active), *evidence.as_users)
+    return hashlib.sha256(" ".join(names).encode(errors="replace")).hexdigest()
+
+
+def stored_finding(problem: KnownProblem) -> CoverageFinding | None:
+    """The finding behind a stored problem; None if only its sentence was stored, or another version stored it."""
+    try:
+        return _finding(problem.details)
+    except (KeyError, TypeError, ValueError):
+        return None
+
+
+def _finding(kept: Any) -> CoverageFinding:  # noqa: ANN401 - JSON
+    typed = {
+        "kind": EvidenceKind(kept["kind"]),
+        "severity": EvidenceSeverity(kept["severity"]),
+        "source": EvidenceLevel(kept["source"]),
+        "grade": Grade(kept["grade"]),
+        "certainty": Certainty(kept["certainty"]),
+        "since": kept["since"] and datetime.fromisoformat(kept["since"]),
+        "facts": tuple(map(tuple, kept["facts"])),
+        "clues": tuple(Clue(**each) for each in kept["clues"]),
+        "steps": tuple(NextStep(**each | {"action": StepAction(each["action"])}) for each in kept["steps"]),
+        **{name: tuple(kept[name]) for name in ("hsms", "candidates", "references")},
+    }
+    return CoverageFinding(**kept | typed)

@@ -1,0 +1,101 @@
+"""CloudWatch's counts of the HSMs over time: how far each HSM is behind the highest count, and since when."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.aws.metrics import Sample, Samples
+
+SETTLED = timedelta(minutes=15)
+"""How long a difference must last until it is no copy in progress; AWS documents no time."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CountGaps:
+    """The counts of the newest minute for which every HSM has one."""
+
+    at: datetime
+    counts: Mapping[str, int]
+    gaps: Mapping[str, int]
+    """The highest count minus that of each HSM."""
+    since: datetime
+    """The first minute with these gaps."""
+    before: Mapping[str, int] | None
+    """The counts just before that; None if the gaps were there from the first value that was read."""
+    steady_since: datetime
+    """No count has changed since then."""
+
+    def fell(self, hsm_id: str) -> bool:
+        """Whether the HSM's count went down when the gaps appeared."""
+        return self.before is not None and self.counts[hsm_id] < self.before[hsm_id]
+
+
+def count_gaps(samples: Samples, hsm_ids: Sequence[str]) -> CountGaps | None:
+    """The gaps between these HSMs; None if there is no minute for which each has a value."""
+    minutes = _common_minutes(samples, hsm_ids)
+    if not minutes:
+        return None
+    at, counts = minutes[-1]
+    gaps = _behind(counts)
+    first = next((place + 1 for place in reversed(range(len(minutes))) if _behind(minutes[place][1]) != gaps), 0)
+    return CountGaps(
+        at=at,
+        counts=counts,
+        gaps=gaps,
+        since=minutes[first][0],
+        before=minutes[first - 1][1] if first else None,
+        steady_since=max(_unchanged_since(samples[hsm_id]) for hsm_id in hsm_ids),
+    )
+
+
+def gap_series(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, tuple[Sample, ...]]:
+    """The gap of each HSM in every minute for which all have a value, oldest first."""
+    minutes = [(at, _behind(counts)) for at, counts in _common_minutes(samples, hsm_ids)]
+    return {hsm_id: tuple(Sample(at, gaps[hsm_id]) for at, gaps in minutes) for hsm_id in hsm_ids}
+
+
+def recent(samples: Samples, now: datetime) -> Samples:
+    """The values of the last 15 minutes."""
+    return {hsm_id: [each for each in values if now - each.at <= SETTLED] for hsm_id, values in samples.items()}
+
+
+def latest(samples: Samples) -> Mapping[str, int]:
+    """The latest value of each HSM."""
+    return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
+
+
+def differs_throughout(samples: Samples) -> bool:
+    """Whether two HSMs differed during the whole period. A short difference is normal after a key was created."""
+    spans = [[each.value for each in values] for values in samples.values() if values]
+    return bool(spans) and max(min(span) for span in spans) > min(max(span) for span in spans)
+
+
+def odd_ones(counts: Mapping[str, int]) -> str:
+    """The counts with their HSMs, rarest count first: `32 on hsm-1; 5,310 on the 2 others`."""
+    holders: dict[int, list[str]] = {}
+    for hsm_id, number in sorted(counts.items()):
+        holders.setdefault(number, []).append(hsm_id)
+    *odd, (common, others) = sorted(holders.items(), key=lambda each: (len(each[1]), each[0]))
+    rest = others[0] if len(others) == 1 else f"the {len(others)} others"
+    return "; ".join([*(f"{number:,} on {', '.join(names)}" for number, names in odd), f"{common:,} on {rest}"])
+
+
+def _common_minutes(samples: Samples, hsm_ids: Sequence[str]) -> list[tuple[datetime, Mapping[str, int]]]:
+    """Values arrive late, and not at once. Only those of the same minute can be compared."""
+    minutes: dict[datetime, dict[str, int]] = {}
+    for hsm_id in hsm_ids:
+        for each in samples.get(hsm_id, ()):
+            minutes.setdefault(each.at.replace(second=0, microsecond=0), {})[hsm_id] = int(each.value)
+    return [(at, minutes[at]) for at in sorted(minutes) if len(minutes[at]) == len(hsm_ids)]
+
+
+def _behind(counts: Mapping[str, int]) -> Mapping[str, int]:
+    highest = max(counts.values())
+    return {hsm_id: highest - count for hsm_id, count in counts.items()}
+
+
+def _unchanged_since(values: Sequence[Sample]) -> datetime:
+    first = next((place + 1 for place in reversed(range(len(values))) if values[place].value != values[-1].value), 0)
+    return values[first].at

@@ -1,0 +1,216 @@
+"""Which HSM lacks a key, inferred from three sources that each know a part.
+
+cloudhsm-cli names the keys that are not on every HSM, CloudWatch counts the keys of each HSM, and each HSM logs the
+keys that it created or deleted. Counts and logs arrive minutes late, gaps in counts can cancel, and copies that AWS
+makes are not logged. So an HSM is certain only if nothing has changed for 15 minutes and no other reading is possible.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+
+from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.audit_log import OPCODES, SUCCESS, AuditEntry, gaps
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, minute
+from hsmctl.sync.rules.count_gaps import SETTLED, CountGaps, count_gaps, odd_ones
+
+MISSING, LOST, HALF_DELETED = "missing", "lost", "half deleted"
+_CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
+_INSERT, _TOMBSTONE = "CN_INSERT_MASKED_OBJECT_USER", "CN_TOMBSTONE_OBJECT"
+_FRESH = timedelta(minutes=5)
+"""The age up to which counts describe the present."""
+_SAME_TIME = timedelta(minutes=2)
+"""How far the minute of a count can be from the time of the log entry about the same change."""
+
+_Events = Sequence[tuple[str, AuditEntry]]
+"""Entries about one key with the HSMs that logged them, oldest first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyLocation:
+    """Where one key is missing."""
+
+    hsms: tuple[str, ...]
+    """The HSMs that lack it; empty if they cannot be named."""
+    candidates: tuple[str, ...]
+    """Other HSMs that may lack it."""
+    certainty: Certainty
+    cause: str
+    """missing, lost or half deleted."""
+    since: datetime | None
+    settled: bool
+    """Whether it has lasted too long for a copy in progress."""
+    clues: tuple[Clue, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Logged:
+    """What the audit logs show about one key since its handle was last given to a key."""
+
+    created: tuple[str, AuditEntry] | None = None
+    holders: frozenset[str] = frozenset()
+    deleted: Mapping[str, datetime] = field(default_factory=dict)
+    failed: frozenset[str] = frozenset()
+    """The HSMs on which a copy failed."""
+
+
+class KeyLocator:
+    """Joins the evidence about the keys that are not on every HSM."""
+
+    def __init__(self, evidence: ClusterEvidence) -> None:
+        self._evidence = evidence
+        self._missing = len(evidence.missing_keys)
+        found = count_gaps(evidence.series.get(KEY_METRIC, {}), evidence.active)
+        self._counts = found if found and evidence.at and evidence.at - found.at <= SETTLED else None
+        self._whole_logs = {name: log for name, log in evidence.logs.items() if not any(gaps(log))}
+        events = _events(self._whole_logs)
+        self._logged = {key.reference: _read(events.get(_handle(key), ())) for key in evidence.missing_keys}
+        deletions = Counter(hsm_id for logged in self._logged.values() for hsm_id in logged.deleted)
+        self._deletions_fit = (
+            self._counts is not None
+            and all(logged.deleted for logged in self._logged.values())
+            and all(gap == deletions[hsm_id] for hsm_id, gap in self._counts.gaps.items())
+        )
+
+    @property
+    def explains_counts(self) -> bool:
+        """Whether the listed keys are enough to explain every difference in the latest counts."""
+        counts = self._evidence.counts.get(KEY_METRIC, {}).values()
+        return max(counts, default=0) - min(counts, default=0) <= self._missing
+
+    def locate(self, key: ReportedKey) -> KeyLocation:
+        """What the evidence says about a key that is not on every HSM."""
+        logged = self._logged[key.reference]
+        counts = self._counts_about(logged)
+        hsms, candidates, certain = self._suspects(logged, counts)
+        lost = bool(hsms) and all(self._has_lost(hsm_id, logged, counts) for hsm_id in hsms)
+        since = min(logged.deleted.values(), default=counts.since if counts else None)
+        named = Certainty.CERTAIN if certain else Certainty.PROBABLE
+        return KeyLocation(
+            hsms=tuple(sorted(hsms)),
+            candidates=tuple(sorted(candidates - hsms)),
+            certainty=named if hsms else Certainty.CANDIDATES if candidates else Certainty.UNKNOWN,
+            cause=HALF_DELETED if logged.deleted else LOST if lost else MISSING,
+            since=since,
+            settled=not self._is_new(counts.since) if counts else self._listed_long_ago(),
+            clues=(self._count_clue(counts), *self._log_clues(logged, hsms if lost else set())),
+        )
+
+    def _counts_about(self, logged: _Logged) -> CountGaps | None:
+        """The counts, if their gaps can be those of this key: not too large, and not older than the key."""
+        counts = self._counts
+        if counts is None or not 0 < max(counts.gaps.values()) <= self._missing:
+            return None
+        return None if logged.created and logged.created[1].at > counts.since + _SAME_TIME else counts
+
+    def _suspects(self, logged: _Logged, counts: CountGaps | None) -> tuple[set[str], set[str], bool]:
+        """The HSMs that lack the key, the candidates, and whether the first are certain."""
+        evidence, deleted = self._evidence, set(logged.deleted)
+        behind = {hsm_id for hsm_id, gap in counts.gaps.items() if gap} if counts else set()
+        if not evidence.sees_every_hsm:
+            return deleted, behind | logged.failed, False
+        by_counts = {hsm_id for hsm_id in behind if counts and counts.gaps[hsm_id] == self._missing}
+        follows = evidence.sees_every_key and self._is_steady()
+        if deleted:
+            if deleted <= by_counts:
+                return by_counts, behind, follows or (self._deletions_fit and self._is_steady())
+            return deleted, behind, self._deletions_fit and self._is_steady()
+        unlogged = {*evidence.active} - logged.holders
+        by_logs = unlogged if len(unlogged) == 1 and logged.holders else set()
+        if by_counts and (evidence.sees_every_key or by_logs <= by_counts):
+            return by_counts, behind, follows
+        if by_logs and (not behind or (by_logs <= behind and not by_counts)):
+            return by_logs, behind, False
+        return set(), behind | by_logs | logged.failed, False
+
+    def _has_lost(self, hsm_id: str, logged: _Logged, counts: CountGaps | None) -> bool:
+        """Whether the HSM had the key and logged no deletion."""
+        fell = counts is not None and counts.fell(hsm_id) and self._missing == counts.gaps[hsm_id]
+        return not logged.deleted and hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
+
+    def _is_new(self, since: datetime) -> bool:
+        return self._evidence.at is None or self._evidence.at - since < SETTLED
+
+    def _listed_long_ago(self) -> bool:
+        return any(not self._is_new(at) for at in self._evidence.listed_at)
+
+    def _is_steady(self) -> bool:
+        """Whether a check of 15 minutes ago or more listed the same keys, and no count has changed since."""
+        counts, now = self._counts, self._evidence.at
+        if counts is None or now is None or now - counts.at > _FRESH:
+            return False
+        return any(counts.steady_since < at and not self._is_new(at) for at in self._evidence.listed_at)
+
+    def _count_clue(self, used: CountGaps | None) -> Clue:
+        counts, source = self._counts, "CloudWatch"
+        if counts is None:
+            return Clue("The counts are incomplete", "Not every HSM has a recent key count.", source)
+        behind = [gap for gap in counts.gaps.values() if gap]
+        if not behind:
+            says = f"Each HSM had {counted(max(counts.counts.values()), 'key')} at {minute(counts.at)}."
+            return Clue("The counts are equal", f"{says} Counts arrive minutes late, and gaps can cancel.", source)
+        says = f"Token keys: {odd_ones(counts.counts)}."
+        if counts.before is not None:
+            were = "were equal" if len(set(counts.before.values())) == 1 else "differed in another way"
+            says += f" They {were} before {minute(counts.since)}."
+        if used is None:
+            return Clue("The counts point to other keys", f"{says} This key does not explain that.", source)
+        return Clue(f"{counted(len(behind), 'HSM')} {'has' if len(behind) == 1 else 'have'} fewer keys", says, source)
+
+    def _log_clues(self, logged: _Logged, losers: set[str]) -> Iterator[Clue]:
+        source = "audit log"
+        if logged.deleted:
+            when = minute(min(logged.deleted.values()))
+            says = f"{', '.join(sorted(logged.deleted))} logged its deletion at {when}. Other HSMs still have it."
+            yield Clue("The key was deleted on some HSMs", says, source)
+        elif losers:
+            says = f"{', '.join(sorted(losers))} had the key and has logged no deletion."
+            yield Clue("The key was lost", says, source)
+        elif logged.holders or logged.failed:
+            told = [f"Logged on {len(logged.holders)} of {len(self._evidence.active)} HSMs."]
+            if logged.created:
+                hsm_id, entry = logged.created
+                told.insert(
+                    0, f"{OPCODES[entry.opcode].partition(':')[0].capitalize()} on {hsm_id} at {minute(entry.at)}."
+                )
+            told += [f"The copy failed on {', '.join(sorted(logged.failed))}."] if logged.failed else []
+            yield Clue("Who logged the key", " ".join([*told, "Copies that AWS makes are not logged."]), source)
+        elif not self._evidence.logs:
+            yield Clue("The audit logs were not read", "The key may have been deleted on some HSMs only.", source)
+
+
+def _handle(key: ReportedKey) -> int:
+    """The audit log's handle is the key reference in decimal."""
+    try:
+        return int(key.reference, 16)
+    except ValueError:
+        return 0
+
+
+def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
+    """The creations, copies and deletions, by handle."""
+    found: dict[int, list[tuple[str, AuditEntry]]] = {}
+    wanted = {*_CREATES, _INSERT, _TOMBSTONE}
+    entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]
+    for hsm_id, entry in sorted(entries, key=lambda each: (each[1].at, each[1].sequence)):
+        for handle in entry.handles:
+            found.setdefault(handle, []).append((hsm_id, entry))
+    return found
+
+
+def _read(events: _Events) -> _Logged:
+    created, last, failed = None, dict[str, AuditEntry](), set[str]()
+    for hsm_id, entry in events:
+        if entry.code != SUCCESS:
+            failed |= {hsm_id} if entry.opcode == _INSERT else set()
+            continue
+        if entry.opcode in _CREATES:  # handles are used again
+            created, last, failed = (hsm_id, entry), {}, set()
+        last[hsm_id] = entry
+    deleted = {hsm_id: entry.at for hsm_id, entry in last.items() if entry.opcode == _TOMBSTONE}
+    holders = frozenset(last.keys() - deleted.keys())
+    return _Logged(created=created, holders=holders, deleted=deleted, failed=frozenset(failed - holders))
