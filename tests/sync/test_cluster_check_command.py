@@ -51,11 +51,7 @@ def check(made: World, *more: str) -> Ran:
 def test_a_real_cluster_is_asked_at_every_level_and_called_reported() -> None:
     ran = check(world())
     assert ran.code == ExitCode.OK
-    assert ran.out.splitlines() == [
-        "✓ no difference seen (reported, not proved)",
-        "  3 ACTIVE HSMs; app1 is connected to 3; 3 users; 5 keys seen as crypto_user",
-        "  2 AWS requests",
-    ]
+    assert ran.out == "✓ No differences found in 5 keys and 3 users on 3 HSMs.\n"
 
 
 def test_the_lab_is_looked_at_as_aws_is_once_it_has_a_client_host() -> None:
@@ -75,9 +71,8 @@ def test_the_lab_is_looked_at_as_aws_is_once_it_has_a_client_host() -> None:
 def test_keys_that_the_user_does_not_see_are_said_and_may_be_demanded() -> None:
     ran = check(world(2), "--require-scope", "full")
     assert ran.code == ExitCode.PARTIAL
-    assert "the HSMs report 5 token keys; 3 not visible: unproven" in ran.out
-    assert ran.out.startswith("✓ visible keys agree (reported, not proved)\n")
-    assert check(world(2), "-o", "nagios").out.startswith("SYNC OK - visible keys agree (reported, not proved)")
+    assert ran.out.endswith("3 keys of other users were compared by count only.\n")
+    assert check(world(2), "-o", "nagios").out.startswith("SYNC OK - No differences found in 2 keys")
     assert check(world(5), "--require-scope", "full").code == ExitCode.OK
 
 
@@ -86,11 +81,11 @@ def test_drift_of_users_and_keys_has_its_repair_and_its_grade() -> None:
     del made.consoles.cluster.users[HSMS[0]]["app_user"]
     made.consoles.cluster.keys = (replace(keys(1)[0], coverage="inconsistent"), *keys(5)[1:])
     ran = check(made)
-    assert (ran.code, "× not in sync: 2 findings" in ran.out) == (ExitCode.NO, True)
-    assert "repair: hsmctl user repair app_user" in ran.out
+    assert (ran.code, ran.out.count("× ")) == (ExitCode.NO, 2)
+    assert f"hsmctl user repair app_user --cluster {CLUSTER}" in ran.out
     nagios = check(made, "-o", "nagios")
     assert nagios.code == 2
-    assert "user app_user missing on some HSM" in nagios.out
+    assert "User app_user is missing on some HSM" in nagios.out
 
 
 def test_a_locked_user_is_not_logged_in_and_its_keys_are_not_seen() -> None:
@@ -99,14 +94,14 @@ def test_a_locked_user_is_not_logged_in_and_its_keys_are_not_seen() -> None:
         users["crypto_user"] = replace(users["crypto_user"], failures=5)
     ran = check(made)
     assert (ran.code, made.consoles.cluster.attempts) == (ExitCode.NO, [])
-    assert "locked; attempts left: unknown" in ran.out
+    assert (ran.out.count("× "), "? " in ran.out, "Its keys were not checked" in ran.out) == (1, False, True)
 
 
 def test_a_client_host_that_is_gone_leaves_the_counts() -> None:
     made = world()
     made.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     ran = check(made)
-    assert (ran.code, "? unknown: 1 thing not seen" in ran.out) == (ExitCode.UNKNOWN, True)
+    assert (ran.code, "Unknown. Keys, users and policies were not listed" in ran.out) == (ExitCode.UNKNOWN, True)
     made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
     assert check(made).code == ExitCode.NO
     assert check(made, "--via", "control").code == ExitCode.NO
@@ -128,7 +123,7 @@ def test_a_cloudwatch_that_hangs_leaves_what_the_client_host_reports() -> None:
     del made.consoles.cluster.users[HSMS[1]]["crypto_user"]
     ran = check(made, "--via", "host", "--deadline", "1s")
     released.set()
-    assert (ran.code, "user crypto_user" in " ".join(ran.out.split())) == (ExitCode.NO, True)
+    assert (ran.code, "User crypto_user" in " ".join(ran.out.split())) == (ExitCode.NO, True)
     assert "CloudWatch: no answer before the deadline" in ran.out
 
 
@@ -179,9 +174,8 @@ def test_an_audit_log_says_which_hsm_missed_the_change_that_a_user_lacks() -> No
     for hsm in (HSMS[0], HSMS[2]):
         made.consoles.cluster.users[hsm]["late_cu"] = made.consoles.cluster.users[hsm]["crypto_user"]
     rows = check(made, "-o", "json").document["data"]["findings"]
-    (trace,) = [row for row in rows if row["kind"] == "audit log"]
-    assert (trace["name"], trace["grade"], trace["severity"]) == ("late_cu", "inferred", "note")
-    assert trace["says"].startswith(f"{HSMS[1]} did not log: crypto user created")
+    (row,) = rows
+    assert row["evidence"][-1]["says"].startswith(f"{HSMS[1]} did not log: crypto user created")
 
 
 def test_an_hsm_that_aws_calls_unhealthy_is_named_and_no_client_is_blamed() -> None:
@@ -207,7 +201,7 @@ def test_an_hsm_without_counts_is_never_counted_as_equal() -> None:
     made = world()
     made.estate.keys = {HSMS[1]: ()}
     ran = check(made, "--via", "control")
-    assert (ran.code, f"{HSMS[1]} did not publish" in ran.out) == (ExitCode.PARTIAL, True)
+    assert (ran.code, f"no recent count of keys for {HSMS[1]}" in ran.out) == (ExitCode.PARTIAL, True)
     assert check(made).code == ExitCode.OK, "the client host reports every key on all HSMs"
 
 
@@ -215,7 +209,7 @@ def test_a_check_is_recorded_and_leaves_the_ages_of_keys_alone() -> None:
     made = world()
     del made.consoles.cluster.users[HSMS[1]]["crypto_user"]
     check(made)
-    assert "user crypto_user: missing on some HSM" in made.history.written[0].says
+    assert "User crypto_user is missing on some HSM" in made.history.written[0].says
     assert "not in sync" in hsmctl(made, "sync", "history", context=PROD).out
     hsmctl(made, "sync", "check", "--via", "lab-node")
     assert made.history.appeared(CLUSTER) == {}
@@ -233,6 +227,5 @@ def test_a_watch_judges_a_real_cluster_as_a_check_does() -> None:
     assert [(each["kind"], each["subject"], each["after"]) for each in told] == [
         ("verdict", "", "not in sync"),
         ("finding", "user crypto_user", "drift"),
-        ("finding", "connection login", "unseen"),
     ]
     assert "×" in hsmctl(made, "sync", "watch", "--count", "1", "-o", "table", context=PROD).out

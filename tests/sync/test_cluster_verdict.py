@@ -14,8 +14,8 @@ from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_findings import odd_ones
 from hsmctl.sync.rules.cluster_verdict import CoverageVerdict, judge
+from hsmctl.sync.rules.count_gaps import odd_ones
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
 KEY = ReportedKey(reference="0x01", label="db-kek", coverage="full", owners={"ops_cu": "full"})
@@ -48,14 +48,18 @@ def test_a_healthy_cluster_is_no_difference_seen_and_never_in_sync() -> None:
         ({"users": (replace(USER, mfa="inconsistent"),)}, "not in sync", "second factor differs"),
         ({"users": (replace(USER, quorum="inconsistent"),)}, "not in sync", "quorum registration differs"),
         ({"users": (replace(USER, coverage="unknown"),)}, "incomplete", "not told"),
-        ({"keys": (replace(KEY, coverage="inconsistent"),)}, "not in sync", "coverage inconsistent (0x01)"),
-        ({"keys": (replace(KEY, coverage="partial"),)}, "not in sync", "coverage partial (0x01)"),
-        ({"keys": (replace(KEY, shared={"app": "inconsistent"}),)}, "not in sync", "coverage inconsistent for app"),
-        ({"keys": (replace(KEY, differing=("modifiable",)),)}, "attributes differ", "modifiable inconsistent"),
+        ({"keys": (replace(KEY, coverage="inconsistent"),)}, "not in sync", "is not on every HSM"),
+        ({"keys": (replace(KEY, coverage="partial"),)}, "not in sync", "is not on every HSM"),
+        ({"keys": (replace(KEY, shared={"app": "inconsistent"}),)}, "not in sync", "access of app"),
+        (
+            {"keys": (replace(KEY, differing=("modifiable",)),)},
+            "attributes differ",
+            "differs between HSMs in: modifiable",
+        ),
         (
             {"keys": (replace(KEY, differing=("check-value", "sign")),)},
             "not in sync",
-            "different key value: check-value",
+            "different key value on some HSM (check-value)",
         ),
         ({"keys": (replace(KEY, coverage="session"),)}, "no difference seen", ""),
         (

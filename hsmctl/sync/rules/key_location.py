@@ -23,7 +23,7 @@ _CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY"
 _INSERT, _TOMBSTONE = "CN_INSERT_MASKED_OBJECT_USER", "CN_TOMBSTONE_OBJECT"
 _FRESH = timedelta(minutes=5)
 """The age up to which counts describe the present."""
-_SAME_TIME = timedelta(minutes=2)
+_SAME_TIME = timedelta(minutes=5)
 """How far the minute of a count can be from the time of the log entry about the same change."""
 
 _Events = Sequence[tuple[str, AuditEntry]]
