@@ -239,7 +239,7 @@ BAD: Mapping[str, Mapping[str, Any]] = {
 """For each rule, facts that break it; the rules for keys have their own tests beside `key lint`."""
 
 
-FOLLOWS = {"IA-09": ("IA-04",), "US-01": ("AV-03", "US-03"), "US-03": ("AV-03",), "US-05": ("AV-03",)}
+FOLLOWS = {"IA-09": ("IA-04",), "US-01": ("AV-03", "US-03"), "US-03": ("AV-03",)}
 """Rules that the same facts break too: `sync check` also reports too few approvers and locked users."""
 
 

@@ -39,8 +39,8 @@ async def test_what_agrees_is_reported_with_its_scope() -> None:
         await stage.press("s")
         await stage.sees("This cluster was not checked yet.")
         await stage.press("c")
-        await stage.sees_line("✓ visible keys agree (reported, not proved)")
-        await stage.sees("visible: unproven", "PER HSM inferred")
+        await stage.sees_line("✓ No differences found in 2 keys")
+        await stage.sees("compared by count only", "PER HSM inferred")
         await stage.sees_line("token keys", "5")
         await stage.sees_line("free users", "1,020")
         await stage.press("minus")
@@ -57,9 +57,9 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
     made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
-        await stage.sees_line("× not in sync: 3 findings")
+        await stage.sees_line("× User app_user is missing on some HSM (and 1 more problem)")
         await stage.sees_line("× app_user", "user", "missing on some HSM", "reported")
-        await stage.sees_line("HsmKeysTokenOccupied", "count", "inferred")
+        await stage.sees_line("key-0", f"is missing, probably on {HSMS[1]}")
         assert isinstance(stage.app.screen, CoverageScreen)
         names = [finding.name for finding in stage.app.screen.findings.rows.shown]
         await stage.press(*["down"] * names.index("app_user"))
@@ -67,8 +67,8 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         await stage.press("d")
         await stage.sees("repair")
         await stage.press("escape", "minus")
-        await stage.sees_line("× lab", "user app_user: missing on some HSM")
-        assert sum("token keys by count: 4 on" in each.text for each in stage.app.sessions.problems) == 1
+        await stage.sees_line("× lab", "User app_user is missing on some HSM")
+        assert [each.hsms for each in stage.app.sessions.problems if each.details] == [(), (HSMS[1],)]
 
 
 async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> None:
@@ -76,6 +76,6 @@ async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> No
     made.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", "")
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
-        await stage.sees_line("? unknown: 1 thing not seen")
+        await stage.sees_line("? connection host: app1: no answer")
         await stage.sees_line("token keys", "5")
         await stage.misses("no difference")

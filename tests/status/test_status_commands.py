@@ -86,7 +86,7 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     assert hsmctl(here, "sync", "check", "--via", "host").code == ExitCode.NO
     here.clock.sleep(7_200)
     ran = status(here)
-    assert (ran.code, "2 h  last sync check: not in sync: 1 finding: user crypto_user: missing" in ran.out) == (1, True)
+    assert (ran.code, "2 h  User crypto_user is missing on some HSM" in ran.out) == (1, True)
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
     assert (ran.code, "not asked: values and attributes of keys" in ran.out) == (ExitCode.NO, True)

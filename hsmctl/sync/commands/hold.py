@@ -80,9 +80,7 @@ LIST = list_view(
 SET: View[HoldRow] = View(
     schema="sync.hold.set@1",
     document=HoldRow,
-    lines=lambda row, _: [
-        f"{Mark.ATTENTION.glyph} {row.cluster} is on hold. Deletions are blocked until you release the hold."
-    ],
+    lines=lambda row, _: [f"{Mark.ATTENTION.glyph} {row.cluster} is on hold: hsmctl removes nothing from it"],
     names=lambda row: [row.cluster],
 )
 RELEASED: View[HoldRow] = View(
