@@ -134,7 +134,7 @@ _USER_COMMANDS = (
         needed("public-key"),
         needed("signed-token"),
     ),
-    _command("user replicate", "Replicate a user from a source to a destination cluster", *_USER, *_BETWEEN, _APPROVAL),
+    _command("user replicate", "Replicate a user from a source to a destination cluster", *_USER, *_BETWEEN),
 )
 _QUORUM_COMMANDS = (
     _command(

@@ -102,8 +102,9 @@ def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
     """Copy a key to a clone of its cluster."""
     source = session.log_in_from_environment(asked.text("source-cluster-id"), "")
     destination = session.log_in_from_environment(asked.text("destination-cluster-id"), "DESTINATION_")
-    reference, said = only_key(find_keys(source, asked.many("filter")))
-    if len(said) < len(source.hsms):
+    reference, _ = only_key(find_keys(source, asked.many("filter")))
+    said = collect_keys(source, full=True, references=[reference])[reference]
+    if len(said) < len(source.hsms) or any(each != said[0] for each in said):
         raise CommandError("The selected key is not synchronized throughout the cluster")
     key = ask_one(source, "key read", reference=reference)
     failed = _write_to_all(destination, key)

@@ -159,21 +159,32 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
 def _read(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Export a key as it is stored, for a clone of this cluster (cloudhsm_cli-key-replicate)."""
     with hsm.node.lock:
-        key = hsm.node.keyring.owned(str(args["reference"]), client.user)
-        file = serialize(key.stored)
-    return {"name": key.name, "file": base64.b64encode(file).decode(), "family": _family(hsm)}
+        keyring, reference = hsm.node.keyring, str(args["reference"])
+        key = keyring.find(reference, None) if client.role is UserRole.ADMIN else keyring.owned(reference, client.user)
+        file = base64.b64encode(serialize(key.stored)).decode()
+    return {"name": key.name, "file": file, "owner": key.owner, "shared": key.sharers, "family": _family(hsm)}
 
 
 def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Import a key from a clone of this cluster; only clones share the masking key."""
     if args["family"] != _family(hsm):
         raise Refused("", "The clusters are not clones of each other")
+    stored = parse_complete(base64.b64decode(args["file"]))
+    key, keyring = HsmKey(str(args["name"]), str(args["owner"]), tuple(args["shared"]), stored), hsm.node.keyring
+    if _whose(client) not in (None, key.owner):
+        raise Refused("", "Only the owner of the key can do this")
+    for name in (key.owner, *key.sharers):
+        if (user := hsm.users.get(name)) is None or user.role is not UserRole.CRYPTO_USER:
+            raise Refused("", f"Specified user does not exist: {name}")  # UNCONFIRMED wording
     with hsm.node.lock:
-        write_object(
-            hsm.node.folder.tokens / client.user, str(args["name"]), parse_complete(base64.b64decode(args["file"]))
-        )
+        held = hsm.node.listing.by_reference(None).get(key.reference)
+        if held and _shown(hsm, held, full=True)["attributes"] != _shown(hsm, key, full=True)["attributes"]:
+            raise Refused("", "A key with this reference and different attributes exists")  # UNCONFIRMED wording
+        write_object(hsm.node.folder.tokens / key.owner, key.name, stored)
+        for name in key.sharers:
+            keyring.share(key, name)
         hsm.node.lock.look_again()
-    return {"reference": key_attributes.reference(str(args["name"]))}
+    return {"reference": key.reference}
 
 
 def _family(hsm: Administration) -> str:
@@ -189,8 +200,8 @@ OPERATIONS: Mapping[str, Operation] = {
     "key share": (_CRYPTO_USERS, _share),
     "key unshare": (_CRYPTO_USERS, _unshare),
     "key use": (_CRYPTO_USERS, _use),
-    "key read": (_CRYPTO_USERS, _read),
-    "key write": (_CRYPTO_USERS, _write),
+    "key read": (USERS, _read),
+    "key write": (USERS, _write),
 }
 LISTING = "key list"
 """The operation that is answered in batches."""
