@@ -369,8 +369,19 @@ class Connection:
         if self._user is not None:
             return self._user
         owner = self.login_entry(replica)
-        source = owner.password or Source(SourceKind.PROMPT)
-        return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, owner.user or replica.name)))
+        prompt = Prompt(PromptKind.PASSWORD, self.login_name(replica))
+        return _login(owner.user, self.secret(owner.password or Source(SourceKind.PROMPT), prompt))
+
+    def login_name(self, replica: Replica) -> str:
+        """Whose password a replica gets. A typed one is reused by this name, so unrelated tokens never share it."""
+        owner, context = self.login_entry(replica), self.context
+        name, realm = owner.user or replica.name, replica.cluster_id or replica.name
+        if owner is context:
+            return name
+        realms = {entry.cluster or entry.name for entry in context.tokens if (entry.user or entry.name) == name}
+        in_context = replica.cluster_id in (context.clusters or {realm})
+        is_shared = not in_context if name == context.user else len(realms) > 1
+        return f"{name} on {realm}" if is_shared else name
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
         """The settings that name the crypto user of a replica: its token's, else the context's."""

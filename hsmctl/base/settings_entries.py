@@ -21,6 +21,8 @@ class TokenEntry:
     """The slot of the token, if the library has several tokens with the same label."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Environment variables that configure the library; with another configuration it is another token."""
+    init_parameters: str = ""
+    """Text that the library gets in C_Initialize, such as NSS's `configdir='sql:FOLDER'`."""
     host: str = ""
     """Client host on which the library is, empty for this machine; hsmctl runs its agent there during a check."""
     cluster: str = ""

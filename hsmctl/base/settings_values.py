@@ -242,6 +242,7 @@ _TOKEN_KEYS: Mapping[str, _Parser] = {
     "serial": _string,
     "slot": _slot,
     "environment": _string_map,
+    "init_parameters": _string,
     "host": _string,
     "cluster": _string,
     "site": _string,

@@ -271,7 +271,8 @@ class Session:
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
         context = self.connection.context if "connection" in vars(self) else None
-        users = {context.user, *(token.user for token in context.tokens)} if context else set()
+        tokens = self.connection.token_replicas() if context and context.tokens else ()
+        users = {context.user, *map(self.connection.login_name, tokens)} if context else set()
         return _IN_CONTEXT if prompt.kind is PromptKind.PASSWORD and prompt.owner in users else AT_TERMINAL
 
 

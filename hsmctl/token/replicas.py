@@ -54,6 +54,7 @@ def _address(entry: TokenEntry) -> str:
     wanted = {"token": entry.label, "serial": entry.serial, "slot": "" if entry.slot is None else str(entry.slot)}
     pairs = [f"{name}={quote(value, safe='')}" for name, value in wanted.items() if value]
     pairs += [f"env={quote(f'{name}={value}', safe='')}" for name, value in entry.environment.items()]
+    pairs += [f"init={quote(entry.init_parameters, safe='')}"] if entry.init_parameters else []
     query = f"?{'&'.join(pairs)}" if pairs else ""
     scheme = f"ssh:{quote(entry.host)}:" if entry.host else "module:"
     return f"{scheme}{quote(entry.module)}{query}"
