@@ -143,6 +143,11 @@ def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **asked:
         asked[marker] = page[marker]
 
 
+def rows(operation: Callable[..., Mapping[str, Any]], member: str, /, **asked: object) -> list[Any]:
+    """The rows of all pages; AWS can return a short or empty page that is not the last."""
+    return [row for page in pages(operation, **asked) for row in page.get(member, ())]
+
+
 def cluster(raw: ClusterTypeDef, region: str) -> Cluster:
     """A cluster from DescribeClusters."""
     days = raw.get("BackupRetentionPolicy", {}).get("Value", "")

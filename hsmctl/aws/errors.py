@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from traceback import walk_tb
 from typing import TYPE_CHECKING
 
+from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 
@@ -21,15 +22,17 @@ UNKNOWN_CREDENTIALS = "AWS does not know these credentials"
 """A region that is not enabled says this too, although other regions accept the credentials."""
 
 _DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
-_EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException"})
+_EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
 _SKEWED = frozenset({"RequestExpired", "RequestInTheFuture", "RequestTimeTooSkewed"})
 _SKEWED_TEXTS = ("Signature expired", "Signature not yet current")
 _FOREIGN = frozenset(
     {
         "AuthFailure",
         "IncompleteSignature",
+        "InvalidAccessKeyId",
         "InvalidClientTokenId",
         "InvalidSignatureException",
+        "InvalidToken",
         "MissingAuthenticationToken",
         "MissingAuthenticationTokenException",
         "SignatureDoesNotMatch",
@@ -56,11 +59,17 @@ _KMS_HINTS = {
         "import the key that this KMS key had before, or create a new KMS key": "IncorrectKeyMaterial",
         "import the key again": "ExpiredImportToken InvalidCiphertext InvalidImportToken",
         "check the quotas of KMS in Service Quotas": "LimitExceeded",
-        "correct the value": "InvalidAliasName MalformedPolicyDocument Tag UnsupportedOperation Validation",
+        "correct the key policy; it or IAM must allow you kms:PutKeyPolicy on the new key": "MalformedPolicyDocument",
+        "correct the value": "InvalidAliasName Tag UnsupportedOperation Validation",
     }.items()
     for code in codes.split()
 }
 """The next step after each refusal of KMS."""
+_KMS_MAY_LAG = frozenset({"NotFoundException", "KMSInvalidStateException"})
+_S3_TRANSIENT = frozenset(
+    {"BadDigest", "IncompleteBody", "KMS.ThrottlingException", "OperationAborted", "RequestTimeout", "SlowDown"}
+)
+"""Codes of S3 that are no refusal, whatever their HTTP status."""
 _PROFILE = "correct the profile in ~/.aws/config"
 _REGIONS = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
 _CREDENTIALS = "check the profile, or log in again: aws sso login"
@@ -68,6 +77,10 @@ _CREDENTIALS = "check the profile, or log in again: aws sso login"
 
 class CloudHsmRefusal(Conflict):
     """The CloudHSM service refused a request, for example because of the cluster's state."""
+
+
+class KmsStateRefusal(Conflict):
+    """KMS does not find a key, or finds it in another state. Soon after a change this can be out of date."""
 
 
 @contextmanager
@@ -81,6 +94,7 @@ def translated(action: str) -> Iterator[None]:
         UsageError: a profile, region or value is wrong, or the lab does not emulate the action.
     """
     from botocore import exceptions as boto
+    from botocore.parsers import ResponseParserError
 
     try:
         yield
@@ -104,8 +118,12 @@ def translated(action: str) -> Iterator[None]:
         raise UsageError(action, _why(error), "correct the value") from error
     except boto.BotoCoreError as error:
         raise Unreachable(action, _why(error), "check the network and the endpoint, then try again") from error
+    except ResponseParserError:
+        raise not_from_aws(action) from None
     except _UNTRANSLATED as error:
         modules = {frame.f_globals.get("__name__") for frame, _ in walk_tb(error.__traceback__)}
+        if "botocore.parsers" in modules:
+            raise not_from_aws(action) from None
         if "botocore.credentials" in modules:
             raise Denied("no AWS credentials", *_credential_problem(error)) from error
         if "botocore.endpoint" in modules and str(error).startswith("Invalid endpoint"):
@@ -113,8 +131,8 @@ def translated(action: str) -> Iterator[None]:
         raise
 
 
-_UNTRANSLATED = (AttributeError, EOFError, KeyError, OSError, RuntimeError, TypeError, ValueError)
-"""What botocore raises for wrong files, programs and values of a profile: it does not translate these errors."""
+_UNTRANSLATED = (AttributeError, EOFError, LookupError, OSError, RuntimeError, TypeError, ValueError)
+"""What botocore raises for wrong files, programs and values of a profile, and for answers that it cannot parse."""
 
 
 def _credential_problem(error: Exception) -> tuple[str, str]:
@@ -150,16 +168,29 @@ def _refusal(action: str, error: ClientError) -> HsmctlError:
         return Denied(UNKNOWN_CREDENTIALS, why, _CREDENTIALS)
     service = action.partition(":")[0]
     if service == "kms" and code in _KMS_HINTS:
-        return Conflict(f"{action} refused", ": ".join(filter(None, (code, why))), _KMS_HINTS[code])
+        kind = KmsStateRefusal if code in _KMS_MAY_LAG else Conflict
+        return kind(f"{action} refused", ": ".join(filter(None, (code, why))), _KMS_HINTS[code])
     if code in _REFUSED:
         return (CloudHsmRefusal if service == "cloudhsm" else Conflict)(
             f"{action} refused", why or code, "hsmctl cluster list"
         )
-    if metadata["HTTPStatusCode"] == 501:
+    status = metadata["HTTPStatusCode"]
+    if service == "s3" and status < 500 and status != 429 and code not in _S3_TRANSIENT:
+        refusal = Denied if status == 403 else Conflict
+        return refusal(f"{action} refused", ": ".join(filter(None, (code, why))), _s3_hint(code))
+    if status == 501:
         return UsageError(action, why or code, "do this on AWS")
     retries = metadata.get("RetryAttempts", 0)
     tries = f"{retries + 1} tries" if retries else "1 try"
     return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", "try again in a minute")
+
+
+def _s3_hint(code: str) -> str:
+    if code.startswith("KMS."):
+        return "check that the bucket's KMS key exists and is enabled"
+    if code.endswith("Redirect") or code == "AuthorizationHeaderMalformed":
+        return "check the bucket's name and region"
+    return "check the settings of the bucket and its account: hsmctl help team"
 
 
 def _why(error: Exception) -> str:

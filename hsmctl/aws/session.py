@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from hsmctl import __version__
 from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import translated
+from hsmctl.aws.foreign_answers import refuse_foreign
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.loopback import is_loopback
 from hsmctl.base.secret import Secret
@@ -207,6 +208,7 @@ class Aws:
             )
         self._check_endpoint(service, client.meta.endpoint_url)
         client.meta.events.register("before-send.*.*", self._count)
+        client.meta.events.register_first("after-call.*.*", refuse_foreign)
         return client
 
     def _count(self, event_name: str, **_: object) -> None:

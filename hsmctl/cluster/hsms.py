@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import timedelta
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
+from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each as in_parallel
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import (
+    CHECK_ADDRESSES,
     HsmCreation,
     HsmDeletion,
     add_steps,
+    asking_for,
+    check_clients_step,
     check_created,
     check_may_add,
     compare_counts_step,
@@ -29,6 +35,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     wait_backup_step,
     wait_step,
 )
+from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
@@ -44,6 +51,7 @@ KEEP_IP_LEAVES = 3
 
 
 _LIMIT = timedelta(hours=1)
+_CLIENT_SECONDS = 60.0
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
 
@@ -58,7 +66,7 @@ class Hsms(Service):
             Conflict: the cluster's state or subnets do not allow it.
         """
         check_may_add(cluster, zones)
-        return self._plan_adding(cluster, len(zones), add_steps(cluster, zones, self._healthy(cluster, waivers)))
+        return self._plan_adding(cluster, len(zones), self._adding(cluster, zones, waivers))
 
     def plan_add_together(self, cluster: Cluster, zones: Sequence[str]) -> Plan:
         """Add all HSMs at once, whatever the health of the others. For the lab: see `add_steps`."""
@@ -95,7 +103,7 @@ class Hsms(Service):
         steps: tuple[Step, ...] = ()
         if between.add:
             check_may_add(cluster, between.add)
-            steps = add_steps(cluster, between.add, self._healthy(cluster, waivers))
+            steps = self._adding(cluster, between.add, waivers)
         if between.add and between.remove:
             steps = (*steps, compare_counts_step(cluster))
         joining = Counter(between.add)
@@ -105,7 +113,11 @@ class Hsms(Service):
 
     def plan_scale_to(self, cluster: Cluster, total: int, waivers: Waivers) -> Plan:
         """Scale to this total, balanced over the zones; see `plan_scale`."""
-        return self.plan_scale(cluster, balanced_counts(cluster, total), waivers)
+        return self.plan_scale(cluster, balanced_counts(cluster, total, self.old_addresses(cluster)), waivers)
+
+    def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
+        """By zone, the addresses from before the cluster was parked that new HSMs ask for."""
+        return old_addresses(cluster, self.connection.operations.all())
 
     def plan_replace(self, cluster: Cluster, name: str, waivers: Waivers, *, keep_ip: bool) -> Plan:
         """Replace an HSM: add a new one, compare the key counts, delete the old one.
@@ -130,10 +142,17 @@ class Hsms(Service):
             ClusterAction.WAIT_GONE: Runner(self._wait_gone),
             ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
             ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
+            CHECK_ADDRESSES: Runner(self._check_clients),
         }
 
     def _plan_adding(self, cluster: Cluster, number: int, steps: tuple[Step, ...]) -> Plan:
         return self._plan(f"add {counted(number, 'HSM')} to {cluster.cluster_id}", cluster, steps, joining=number)
+
+    def _adding(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
+        """A client finds new HSMs through one that it knows; after a time without HSMs it may know none."""
+        old = self.old_addresses(cluster)
+        steps = asking_for(add_steps(cluster, zones, self._healthy(cluster, waivers)), old)
+        return (*steps, check_clients_step()) if has_keys(cluster) and not existing_hsms(cluster) else steps
 
     def _beside(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
         zone, joining = hsm.zone, {hsm.zone: 1}
@@ -195,8 +214,9 @@ class Hsms(Service):
         if joining and total > DOCUMENTED_MOST:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
         if leaving and not total - len(leaving) and has_keys(cluster):
-            warnings.append(
-                "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup"
+            warnings += (
+                "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup",
+                "it then asks for the old addresses; if AWS gives others, clients must be configured again",
             )
         return self.connection.plan(
             "cluster", title, cluster, steps, about, warnings=tuple(warnings), cost=self._cost(joining - len(leaving))
@@ -219,7 +239,13 @@ class Hsms(Service):
             yield f"{creation.zone} has {len(hsms)} HSMs already"
             return {}
         yield "calling CreateHsm"
-        hsm = self.plane.create_hsm(found["cluster_id"], creation.zone, creation.address)
+        try:
+            hsm = self.plane.create_hsm(found["cluster_id"], creation.zone, creation.address or creation.old_address)
+        except CloudHsmRefusal as refusal:
+            if not creation.old_address:
+                raise
+            yield f"AWS refused {creation.old_address} ({refusal.why}); asking for any address"
+            hsm = self.plane.create_hsm(found["cluster_id"], creation.zone)
         return {creation.name: hsm.hsm_id}
 
     def _created(self, step: Step, found: StepResults) -> StepResults | None:
@@ -342,6 +368,20 @@ class Hsms(Service):
             raise Unreachable(step.says, error.why, f"hsmctl backup list {cluster_id}") from error
         return {"backup_id": backup.backup_id} if backup else {}
 
+    def _check_clients(self, _: Step, found: StepResults) -> Wait[StepResults]:
+        """Say for each client host whether it names an HSM that exists. A host that cannot be read stops nothing."""
+        yield from ()
+        cluster, clients = self.account.cluster(found["cluster_id"]), self.connection.clients
+        deadline = self.clock.monotonic() + _CLIENT_SECONDS
+        told = {}
+        for host, state in in_parallel(clients.names(), clients.look, clock=self.clock, deadline=deadline):
+            if isinstance(state, Failed):
+                told[f"client {host}"] = f"not checked ({state.error}): hsmctl client check {shell_word(host)}"
+            elif said := address_advice(cluster, state.value):
+                told[f"client {host}"] = said
+        addresses = ", ".join(hsm.address for hsm in cluster.active_hsms if hsm.address)
+        return {**dict(sorted(told.items())), "other clients": f"not checked; each needs one of {addresses}"}
+
     def _in_zone(self, zone: str, found: StepResults) -> tuple[Hsm, ...]:
         """The HSMs of a zone that exist or are being created."""
         return existing_hsms(self.account.cluster(found["cluster_id"]), zone)
@@ -350,7 +390,9 @@ class Hsms(Service):
         return until(look, done, says, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT)
 
 
-def wanted_counts(cluster: Cluster, total: int | None, each: int | None) -> Mapping[str, int]:
+def wanted_counts(
+    cluster: Cluster, total: int | None, each: int | None, preferred: Collection[str] = ()
+) -> Mapping[str, int]:
     """The counts by zone for the options `--to` or `--per-az`.
 
     Raises:
@@ -360,7 +402,7 @@ def wanted_counts(cluster: Cluster, total: int | None, each: int | None) -> Mapp
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
     if each is not None:
         return dict.fromkeys(cluster.subnets, each)
-    return balanced_counts(cluster, total or 0)
+    return balanced_counts(cluster, total or 0, preferred)
 
 
 def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.polling import Wait
@@ -149,12 +150,14 @@ class KmsImport(Service):
 
     def _import(self, step: Step, found: StepResults) -> Wait[StepResults]:
         key_id, inputs, key = key_id_of(step, found), ImportInputs.of(step.inputs), key_of_inputs(step.inputs)
-        parameters = self.use(AwsKmsKeys).import_parameters(key_id, inputs.algorithm)
+        kms, when_visible = self.use(AwsKmsKeys), self.use(KmsKeys).when_visible
+        parameters = yield from when_visible(partial(kms.import_parameters, algorithm=inputs.algorithm), step, found)
         yield f"wrapping the key on {inputs.on}"
         with self._planned.opened(step.inputs, inputs.realm, _SECONDS) as (at, token):
             wrapped = self._wrapped(at, token, _unchanged(token, key), parameters, inputs.hash)
         expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
-        self.use(AwsKmsKeys).import_material(key_id, parameters.token, wrapped, expires)
+        send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)
+        yield from when_visible(send, step, found)
         self.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: key_id.rpartition("/")[2]})
         return {"expires": instant(expires) if expires else "never"}
 
@@ -171,9 +174,9 @@ class KmsImport(Service):
             return token.uses.wrap(public, between, oaep).data + token.uses.wrap(between, key, padded).data
 
     def _check(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        yield from ()
         key_id = key_id_of(step, found)
-        if self.use(AwsKmsKeys).public_key(key_id).hex() != PublicKeyInputs.of(step.inputs).public:
+        public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, found)
+        if public.hex() != PublicKeyInputs.of(step.inputs).public:
             why = "its public key is not the one that the token has under the same label and id"
             raise OperationFailed(f"KMS key {key_id}", why, f"hsmctl kms key disable {key_id}; hsmctl key lint")
         return {"public_key": "the same in KMS and on the token"}

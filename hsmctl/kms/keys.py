@@ -8,7 +8,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from functools import partial
+from typing import TypeVar
 
+from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.evidence import Ok
@@ -32,11 +34,15 @@ from hsmctl.kms.rules.usage import unused
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import repeat
 
+T = TypeVar("T")
+
 KEY_ID = "kms_key_id"
 """The name of the key's id among the results of steps."""
 _UNUSABLE = "kms-key-unusable"
 _VISIBLE = timedelta(minutes=5)
 """How long to wait until KMS shows a change; its answers are eventually consistent."""
+_STALE = timedelta(seconds=20)
+"""How long a refusal about a key that an earlier command changed may be out of date."""
 _NEXT: Mapping[str, str] = {
     KmsKeyState.PENDING_DELETION: "hsmctl kms key undelete {}",
     KmsKeyState.PENDING_IMPORT: "hsmctl kms key import --from KEY --into {} --expires WHEN",
@@ -128,8 +134,9 @@ class KmsKeys(Service):
         tagged = json.dumps(asdict(replace(new, tags={**new.tags, REQUEST_TAG: str(uuid.uuid4())})))
         says = f"create a KMS key ({new.spec}, {new.usage}) with {'your' if new.policy else 'the default'} key policy"
         alias = _step(KmsAction.NAME_KMS_KEY, f"create {new.alias}", "CreateAlias", inputs=AliasInputs(alias=new.alias))
+        needs = ("CreateKey", "TagResource", *(("PutKeyPolicy",) if new.policy else ()))
         return (
-            _step(KmsAction.CREATE_KMS_KEY, says, "CreateKey", "TagResource", inputs=NewKeyInputs(new=tagged)),
+            _step(KmsAction.CREATE_KMS_KEY, says, *needs, inputs=NewKeyInputs(new=tagged)),
             wait_step(KmsKeyState.ENABLED if new.store_id else KmsKeyState.PENDING_IMPORT),
             *((alias,) if new.alias else ()),
         )
@@ -177,10 +184,10 @@ class KmsKeys(Service):
             KmsAction.CREATE_KMS_KEY: Runner(self._create, self._created, late=self.connection.grace_time),
             KmsAction.WAIT_KMS_KEY: Runner(self._wait),
             KmsAction.NAME_KMS_KEY: Runner(self._name, self._named),
-            KmsAction.ENABLE_KMS_KEY: Runner(partial(_call, self._kms.enable), repeat),
-            KmsAction.DISABLE_KMS_KEY: Runner(partial(_call, self._kms.disable), repeat),
+            KmsAction.ENABLE_KMS_KEY: Runner(partial(self._call, self._kms.enable), repeat),
+            KmsAction.DISABLE_KMS_KEY: Runner(partial(self._call, self._kms.disable), repeat),
             KmsAction.DELETE_KMS_KEY: Runner(self._delete, self._deleted),
-            KmsAction.UNDELETE_KMS_KEY: Runner(partial(_call, self._kms.cancel_deletion), self._undeleted),
+            KmsAction.UNDELETE_KMS_KEY: Runner(partial(self._call, self._kms.cancel_deletion), self._undeleted),
         }
 
     def readers(self) -> Mapping[str, Reader]:
@@ -189,6 +196,25 @@ class KmsKeys(Service):
             SafetyCheck.HOLD: lambda before, _: self._not_on_hold(HoldInputs.of(before.inputs).cluster_id),
             _UNUSABLE: self._still_unusable,
         }
+
+    def when_visible(self, call: Callable[[str], T], step: Step, found: StepResults) -> Wait[T]:
+        """Make a call about the step's key, and repeat it while KMS may only be late to see the key or its state.
+
+        One answer that shows a change says nothing about the next. A refused call has changed nothing.
+        """
+        deadline = self.clock.monotonic() + (_VISIBLE if KEY_ID in found else _STALE).total_seconds()
+        while True:
+            try:
+                return call(key_id_of(step, found))
+            except KmsStateRefusal:
+                if self.clock.monotonic() >= deadline:
+                    raise
+            yield "waiting until KMS shows the key's latest state"
+            self.clock.sleep(self.connection.poll_interval)
+
+    def _call(self, change: Callable[[str], None], step: Step, found: StepResults) -> Wait[StepResults]:
+        yield from self.when_visible(change, step, found)
+        return {}
 
     @property
     def _kms(self) -> AwsKmsKeys:
@@ -234,15 +260,14 @@ class KmsKeys(Service):
         return {"arn": key.arn} if key else {}
 
     def _name(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        return _call(partial(self._kms.create_alias, AliasInputs.of(step.inputs).alias), step, found)
+        return self._call(partial(self._kms.create_alias, AliasInputs.of(step.inputs).alias), step, found)
 
     def _named(self, step: Step, found: StepResults) -> StepResults | None:
         return {} if self._kms.aliases().get(AliasInputs.of(step.inputs).alias) == found[KEY_ID] else None
 
     def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        yield from ()
-        days = KeyDeletionInputs.of(step.inputs).days
-        return {"deletion": instant(self._kms.schedule_deletion(key_id_of(step, found), days))}
+        schedule = partial(self._kms.schedule_deletion, days=KeyDeletionInputs.of(step.inputs).days)
+        return {"deletion": instant((yield from self.when_visible(schedule, step, found)))}
 
     def _deleted(self, step: Step, found: StepResults) -> StepResults | None:
         key = self._kms.describe(key_id_of(step, found))
@@ -259,12 +284,6 @@ def _step(action: str, says: str, *operations: str, inputs: Inputs | None = None
 
 def _new_key(step: Step) -> NewKmsKey:
     return NewKmsKey(**json.loads(NewKeyInputs.of(step.inputs).new))
-
-
-def _call(change: Callable[[str], None], step: Step, found: StepResults) -> Wait[StepResults]:
-    yield from ()
-    change(key_id_of(step, found))
-    return {}
 
 
 def _unusable(key: KmsKey) -> Precondition:

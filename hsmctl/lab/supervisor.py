@@ -112,8 +112,8 @@ class _Parts:
         self.service = CloudHsm(lab, vpc, self.fleet, time.time, configuration.options.delay)
         sources = LabData(vpc=vpc, cloudhsm=self.service, counts=self.fleet.counts, audit=self.audit)
         self.rest = create_moto(lab, configuration.access_key_id, sources, time.time)
-        self.service.find_subnets = self.rest.subnets
         self.network = LabNetwork(lab, configuration, active, self.service.clusters, self.fleet.running)
+        self.service.find_subnets = lambda *asked: {**self.rest.subnets(*asked), **self.network.subnets(*asked)}
         self.fleet.on_change = self.network.update_hsms
         self.fleet.on_activated = self.service.activate
         self.client = EmulatedHost(lab.client)
@@ -135,6 +135,7 @@ class _Parts:
             create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, time.time),
         )
         kms = self._kms(lab, configuration, subnet)
+        self.network.key_stores = kms.connected_stores
         self.create_router = replace(router, services={**router.services, "kms": kms})
         self.injector = FaultInjector(
             active=active,

@@ -50,7 +50,7 @@ def test_more_pages_than_the_limit_are_reported(aws: EmulatedAws) -> None:
     recorded = AwsCloudTrail(with_clients(lambda *_: aws.client("cloudtrail")), pages=1).of_service(
         now - HOUR, now + HOUR
     )
-    assert (recorded.cut, len(recorded.events)) == (True, 50)
+    assert (recorded.cut, sum(each.name == "DeleteCluster" for each in recorded.events)) == (True, 50)
 
 
 def test_audit_logs_are_read_per_stream_and_a_missing_log_group_is_an_error(aws: EmulatedAws) -> None:

@@ -54,8 +54,8 @@ def add_hsms(
         raise UsageError("hsm add", "--zone and --count exclude each other", "use one of them")
 
     def plan() -> Plan:
-        found = session.connection.account.only(cluster)
-        return session.connection.use(Hsms).plan_add(found, zones or emptiest_zones(found, count or 1), waivers)
+        found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)
+        return hsms.plan_add(found, zones or emptiest_zones(found, count or 1, hsms.old_addresses(found)), waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 

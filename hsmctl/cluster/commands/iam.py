@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 import click
 
+from hsmctl.aws.partition import partition_of
+from hsmctl.base.errors import UsageError
 from hsmctl.base.state_url import state_url
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -33,7 +35,7 @@ class Policy:
 @click.option("--in", "within", metavar="REGION", default="*", help="Limit the policy to this region.")
 @click.option("--only", metavar="CLUSTER", default="*", help="Limit the policy to this cluster, where IAM allows it.")
 @click.option("--tag", metavar="KEY", default="", help="Allow only backups and new clusters with this tag.")
-@click.option("--partition", default="aws", show_default=True, help="AWS partition: aws, aws-us-gov or aws-cn.")
+@click.option("--partition", default="", help="AWS partition: aws, aws-us-gov or aws-cn. Default: that of the region.")
 @click.option("--state", metavar="s3://BUCKET/PREFIX", help="Allow this shared state. Default: that of the context.")
 @click.option("--state-key", metavar="ARN", default="*", help="Limit the policy to this KMS key of the shared state.")
 def show_policy(
@@ -48,6 +50,7 @@ def show_policy(
     state_key: str,
 ) -> int:
     """Print the least-privilege IAM policy of a role. Needs no AWS access."""
+    partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
     statements = policy(PolicyRole(role), scope)
     if url := state_url(state, "--state") if state else session.stored.context.state:
@@ -57,6 +60,20 @@ def show_policy(
 
 
 noun = Noun("iam", "Print IAM policies.", show_policy)
+
+
+def _partition(given: str, within: str, own_region: str, state_key: str) -> str:
+    """The partition of the policy's ARNs; raises UsageError if the options name different ones."""
+    named = {
+        f"--in {within}": "" if "*" in within else partition_of(within),
+        f"--partition {given}": given.strip("*"),
+        "--state-key": state_key.split(":")[1].strip("*") if state_key.startswith("arn:") else "",
+    }
+    found = {option: name for option, name in named.items() if name}
+    if len(set(found.values())) > 1:
+        why = ", ".join(f"{option} means {name}" for option, name in found.items())
+        raise UsageError("the options name different partitions", why, "correct one of them, or leave it out")
+    return given or next(iter(found.values()), partition_of(own_region if within == "*" else within))
 
 
 def _lines(shown: Policy, _: Page) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, ClusterSubnet, Quota
@@ -27,8 +28,8 @@ class AwsClusterPlacement(Service):
         # A filter leaves out unknown ids; with SubnetIds the whole request would fail.
         chosen = [{"Name": "subnet-id", "Values": list(ids)}]
         with translated("ec2:DescribeSubnets"):
-            answer = self.aws.client("ec2").describe_subnets(Filters=chosen)
-        return tuple(_subnet(raw) for raw in answer["Subnets"])
+            found = rows(self.aws.client("ec2").describe_subnets, "Subnets", Filters=chosen)
+        return tuple(_subnet(raw) for raw in found)
 
     def quota(self, region: str | None = None) -> Quota:
         """The account's quota of clusters in this region; the documented default if Service Quotas gives none."""
@@ -45,11 +46,12 @@ class AwsClusterPlacement(Service):
         """
         try:
             with translated("servicequotas:ListServiceQuotas"):
-                answer = self.aws.client("service-quotas", region).list_service_quotas(ServiceCode="cloudhsm")
+                client = self.aws.client("service-quotas", region)
+                found = rows(client.list_service_quotas, "Quotas", ServiceCode="cloudhsm")
         except HsmctlError:
             return Quota(default, documented=True)
-        for raw in answer.get("Quotas", ()):
-            if raw.get("QuotaCode") == code or raw.get("QuotaName", "").lower() == name:
+        for raw in found:
+            if "Value" in raw and (raw.get("QuotaCode") == code or raw.get("QuotaName", "").lower() == name):
                 return Quota(int(raw["Value"]), documented=False)
         return Quota(default, documented=True)
 

@@ -20,6 +20,8 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import DESCRIBES
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
+CHECK_ADDRESSES = "check-client-addresses"
+
 USUAL_HSM = timedelta(minutes=6)
 """CreateHsm to ACTIVE took about 313 s on a small hsm2m cluster (a third party's measurement)."""
 
@@ -42,6 +44,8 @@ class HsmCreation(Inputs):
     name: str
     """The name of the result that holds the new HSM's id."""
     address: str | None = None
+    old_address: str | None = None
+    """An address to ask for; unlike with `address`, any other will do if AWS refuses it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -103,6 +107,27 @@ def wait_step(zone: str, wanted: int, name: str) -> Step:
         permissions=DESCRIBES,
         usual=USUAL_HSM,
     )
+
+
+def asking_for(steps: Sequence[Step], old: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
+    """The steps, with each CreateHsm asking for one of the old addresses of its zone while there are any."""
+    left = {zone: list(addresses) for zone, addresses in old.items()}
+
+    def asking(step: Step) -> Step:
+        creation = HsmCreation.of(step.inputs)
+        if not left.get(creation.zone):
+            return step
+        address = left[creation.zone].pop(0)
+        says = f"{step.says}, at its old address {address} if that is free"
+        return replace(step, says=says, inputs=replace(creation, old_address=address).stored())
+
+    return tuple(asking(step) if step.action == ClusterAction.CREATE_HSM else step for step in steps)
+
+
+def check_clients_step() -> Step:
+    """Compare the addresses that the client hosts have with those of the HSMs."""
+    says = "check which clients need new addresses"
+    return Step(action=CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBES)
 
 
 def compare_counts_step(cluster: Cluster) -> Step:

@@ -6,7 +6,7 @@ HSMs are counted, not compared by id: an HSM that CloudHSM replaces gets a new i
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
@@ -24,12 +24,12 @@ class ScaleChange:
     """The HSMs to remove, in the order of their deletion."""
 
 
-def emptiest_zones(cluster: Cluster, count: int) -> tuple[str, ...]:
-    """The zones for `count` more HSMs that keep the zones balanced, the emptiest first."""
+def emptiest_zones(cluster: Cluster, count: int, preferred: Collection[str] = ()) -> tuple[str, ...]:
+    """The zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`."""
     filled = hsm_counts(cluster)
     chosen = []
     for _ in range(count if filled else 0):
-        zone = min(filled, key=lambda name: (filled[name], name))
+        zone = min(filled, key=lambda name: (filled[name], name not in preferred, name))
         filled[zone] += 1
         chosen.append(zone)
     return tuple(chosen)
@@ -40,8 +40,10 @@ def hsm_counts(cluster: Cluster) -> dict[str, int]:
     return {zone: len(existing_hsms(cluster, zone)) for zone in sorted(cluster.subnets)}
 
 
-def balanced_counts(cluster: Cluster, total: int) -> dict[str, int]:
+def balanced_counts(cluster: Cluster, total: int, preferred: Collection[str] = ()) -> dict[str, int]:
     """By zone, how many of `total` HSMs it should have: balanced, and with as few changes as possible.
+
+    Among equal zones, the `preferred` get an HSM first.
 
     Raises:
         Conflict: the cluster has no subnets.
@@ -51,7 +53,7 @@ def balanced_counts(cluster: Cluster, total: int) -> dict[str, int]:
         raise Conflict(f"{cluster.cluster_id} has no subnets", "an HSM needs a subnet", "hsmctl cluster show")
     base, more = divmod(total, len(filled))
     active = Counter(hsm.zone for hsm in cluster.active_hsms)
-    fullest = sorted(filled, key=lambda zone: (-filled[zone], -active[zone], zone))
+    fullest = sorted(filled, key=lambda zone: (-filled[zone], -active[zone], zone not in preferred, zone))
     return {zone: base + (zone in fullest[:more]) for zone in filled}
 
 

@@ -44,7 +44,12 @@ def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
 
     for option in (
         click.option("--tag", metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated."),
-        click.option("--policy", metavar="FILE", default="", help="Key policy. Default: IAM decides who has access."),
+        click.option(
+            "--policy",
+            metavar="FILE",
+            default="",
+            help="Key policy; it or IAM must allow you kms:PutKeyPolicy. Default: IAM decides who has access.",
+        ),
         click.option("--description", default="", help="Description of the KMS key."),
         click.option("--alias", metavar="NAME", default="", help="Alias of the KMS key."),
     ):

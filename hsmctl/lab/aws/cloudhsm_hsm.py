@@ -11,6 +11,8 @@ from hsmctl.lab.aws.cloudhsm_transition import build, clone_source
 from hsmctl.lab.aws.hsm_processes import ProcessState
 from hsmctl.lab.aws.json_model import Members
 
+_REMEMBERED = 64
+"""How many former addresses a cluster avoids; a subnet has more."""
 _NAMES = {"HsmId": "hsm_id", "EniId": "eni_id", "EniIp": "address"}
 """Parameters that identify the HSM in DeleteHsm."""
 
@@ -25,7 +27,7 @@ def create_hsm(context: ServiceContext, request: Members) -> Members:
         zone=request["AvailabilityZone"],
         subnet_id=cluster.subnets[request["AvailabilityZone"]],
         eni_id=new_ec2_id("eni"),
-        address=_address(context, request),
+        address=_address(context, cluster, request),
         state=HsmState.CREATE_IN_PROGRESS,
         since=context.now,
     )
@@ -50,6 +52,7 @@ def delete_hsm(context: ServiceContext, request: Members) -> Members:
     if cluster.state is ClusterState.ACTIVE:
         take_backup(context, cluster)
     hsm.state, hsm.since, hsm.message = HsmState.DELETE_IN_PROGRESS, context.now, ""
+    cluster.former_addresses = [*cluster.former_addresses, hsm.address][-_REMEMBERED:]
     context.state.save()
     if context.processes.state(hsm.hsm_id) is not ProcessState.GONE:  # one that could not be created has no process
         context.processes.remove(hsm.hsm_id)
@@ -88,10 +91,12 @@ def _check_may_create(context: ServiceContext, cluster: ClusterRecord, zone: str
         raise invalid(f"Cluster '{cluster.cluster_id}' has neither an HSM nor a READY backup.")
 
 
-def _address(context: ServiceContext, request: Members) -> str:
-    """The requested address, or a free one of the zone's subnet."""
+def _address(context: ServiceContext, cluster: ClusterRecord, request: Members) -> str:
+    """The requested address, or a free one of the zone's subnet; a zone without one of the lab's uses the first."""
     zone, wanted = request["AvailabilityZone"], request.get("IpAddress")
-    address = context.processes.free_address(zone, wanted, context.addresses)
+    avoided = {*context.addresses, *(() if wanted else cluster.former_addresses)}
+    served = zone if zone in context.vpc.subnets else min(context.vpc.subnets)
+    address = context.processes.free_address(served, wanted, avoided)
     if address is None:
         what = f"The IP address {wanted} is not free" if wanted else "No IP address is free"
         raise invalid(f"{what} in the subnet of {zone}.")

@@ -60,6 +60,8 @@ class ClusterRecord:
     hsm_key: str = ""
     """The private key of the first HSM, until it is given to the HSM."""
     hsms: dict[str, HsmRecord] = field(default_factory=dict)
+    former_addresses: list[str] = field(default_factory=list)
+    """The addresses of its last deleted HSMs; a new HSM gets one of them only if it asks for it."""
 
     @property
     def active_hsms(self) -> list[HsmRecord]:

@@ -1,5 +1,7 @@
 """CloudTrail's event history: all requests that change something, successful or refused, in one file.
 
+CloudHSM's reads are events too; the newest of them are kept until the lab stops.
+
 Formats follow the CloudTrail API (LookupEvents) and the user guide (record contents). Actions of CloudHSM itself, such
 as creating the network interface of a new HSM, are recorded under its service role. Secrets are not recorded.
 """
@@ -10,6 +12,7 @@ import json
 import os
 import threading
 import uuid
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
@@ -27,6 +30,7 @@ _ROLE = "AWSServiceRoleForCloudHSM"
 _HIDDEN = "HIDDEN_DUE_TO_SECURITY_REASONS"
 _LONGEST = 200
 _PAGE = 50
+_KEPT_READS = 5000
 _TYPES: Mapping[str, str] = {
     "cluster-": "AWS::CloudHSM::Cluster",
     "hsm-": "AWS::CloudHSM::Hsm",
@@ -48,10 +52,14 @@ class EventHistory:
         self._who = who
         self._clock = clock
         self._lock = threading.Lock()
+        self._reads: deque[Record] = deque(maxlen=_KEPT_READS)
         self._model = JsonModel("cloudtrail", "2013-11-01", "InvalidParameterCombinationException")
 
     def add(self, call: Call, outcome: Answer | AwsError) -> None:
-        """Record a request that changes something, and its result."""
+        """Record a request and its result."""
+        if call.service == "cloudhsm" and not changes(call):
+            refused = _answered(call, outcome) if isinstance(outcome, AwsError) else {}
+            self._reads.append({**self._record(call), "readOnly": True, "responseElements": None, **refused})
         if not changes(call) or call.service == "sts":
             return
         if call.service == "s3" and "/" in call.path.strip("/"):
@@ -65,7 +73,9 @@ class EventHistory:
     def lookup(self, call: Call) -> Answer:
         """Answer LookupEvents: newest first, in pages of at most 50."""
         asked = self._model.request("LookupEvents", call.body)
-        newest_first = reversed(self._records())
+        if len(asked.get("LookupAttributes", ())) > 1:
+            raise AwsError("InvalidLookupAttributesException", "Only one lookup attribute can be given.")
+        newest_first = sorted([*self._reads.copy(), *self._records()], key=lambda record: record["eventTime"])[::-1]
         found = [record for record in newest_first if record["awsRegion"] == call.region and _matches(record, asked)]
         first, size = int(asked.get("NextToken", "0")), int(asked.get("MaxResults", _PAGE))
         page = [_event(record) for record in found[first : first + size]]
@@ -207,7 +217,7 @@ def _event(record: Record) -> Record:
     return {
         "EventId": record["eventID"],
         "EventName": record["eventName"],
-        "ReadOnly": "false",
+        "ReadOnly": str(record["readOnly"]).lower(),
         "AccessKeyId": identity.get("accessKeyId"),
         "EventTime": _seconds(record),
         "EventSource": record["eventSource"],
@@ -253,6 +263,8 @@ def _matches(record: Record, asked: Mapping[str, Any]) -> bool:
 
 
 def _has_attribute(record: Record, key: str, value: str) -> bool:
+    if key in ("EventName", "EventSource", "ReadOnly"):
+        return str(record[_camel(key)]).lower() == value.lower()
     event = _event(record)
     if key in ("ResourceName", "ResourceType"):
         return any(resource[key] == value for resource in event["Resources"])

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +18,8 @@ from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call, not_impl
 
 _OWN_ORIGINS = ("AWS_CLOUDHSM", "EXTERNAL")
 _PAGE = 100
+_UNSEEN_SECONDS = 1.0
+"""How long a new key is not found, unless the lab's delay is shorter: KMS is eventually consistent."""
 
 
 class EmulatedKms:
@@ -45,6 +47,11 @@ class EmulatedKms:
             # The model has no shape for an empty output.
             return Answer(body=b"{}", content_type="application/x-amz-json-1.1")
         return self._model.answer(operation, result)
+
+    def connected_stores(self) -> Mapping[str, str]:
+        """The ids of the connected key stores, by the id of their cluster."""
+        connected = (store for store in tuple(self._state.stores) if store["ConnectionState"] == "CONNECTED")
+        return {store["CloudHsmClusterId"]: store["CustomKeyStoreId"] for store in connected}
 
     def _here(self, call: Call, asked: Members) -> Members | None:
         with self._one_at_a_time:
@@ -80,6 +87,9 @@ class EmulatedKms:
             if operation == "DescribeKey" and "alias/aws/" not in str(name) and not self._beside():
                 raise AwsError("NotFoundException", f"Key '{name}' does not exist.")
             return None
+        lab = self._state.lab
+        if 0 <= lab.clock() - key["CreationDate"] < min(lab.delay, _UNSEEN_SECONDS):
+            raise AwsError("NotFoundException", f"Key '{key['Arn']}' does not exist.")
         operations = {**kms_keys.OPERATIONS, **kms_import.OPERATIONS, **kms_use.OPERATIONS}
         if operation not in operations:
             raise not_implemented(f"{operation} for a key with origin {key['Origin']}")

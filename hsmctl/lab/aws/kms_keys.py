@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import secrets
 import uuid
 from collections.abc import Mapping
 from contextlib import suppress
+from fnmatch import fnmatch
 from functools import partial
+from typing import Any
 
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.kms_state import DAY, Entry, KeyOperation, KmsState, api_members
@@ -20,6 +23,9 @@ _NOT_DELETED = ("Enabled", "Disabled", "Unavailable", "PendingImport")
 
 def create_key(state: KmsState, asked: Members) -> Members:
     """Create a key in a key store, or one that waits for its material."""
+    if "Policy" in asked and not asked.get("BypassPolicyLockoutSafetyCheck") and _locks_out(asked["Policy"]):
+        message = "The new key policy will not allow you to update the key policy in the future."
+        raise AwsError("MalformedPolicyDocumentException", message)
     key_id = str(uuid.uuid4())
     key = {name: asked.get(name, default) for name, default in _DEFAULTS.items()}
     key.update(KeyId=key_id, Arn=state.arn(f"key/{key_id}"), AWSAccountId=state.lab.account_id, KeyManager="CUSTOMER")
@@ -61,6 +67,20 @@ def check_key_state(state: KmsState, key: Entry, *allowed: str) -> None:
     if (found := key_state(state, key)) not in allowed:
         code = "DisabledException" if (found, *allowed) == ("Disabled", "Enabled") else "KMSInvalidStateException"
         raise AwsError(code, f"{key['Arn']} is {found}.")
+
+
+def _locks_out(policy: str) -> bool:
+    """Whether a key policy allows PutKeyPolicy to nobody."""
+
+    def listed(value: object) -> list[Any]:
+        return value if isinstance(value, list) else [value]
+
+    try:
+        allowing = [each for each in listed(json.loads(policy)["Statement"]) if each["Effect"] == "Allow"]
+        actions = [action.lower() for each in allowing for action in listed(each.get("Action", "*"))]
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return True
+    return not any(fnmatch("kms:putkeypolicy", action) for action in actions)
 
 
 def _generate(state: KmsState, store: Entry, key: Entry) -> None:

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import Unreachable
+from hsmctl.lab.aws.cloudhsm_request import SubnetPlace
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.configuration import REGION, LabConfiguration
 from hsmctl.lab.faults.fault import ActiveFaults, Family, Fault
@@ -22,7 +23,7 @@ from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.provision import outer_certificate
 from hsmctl.lab.network.address_plan import HsmInterface, NetworkPlan, Topology
 from hsmctl.lab.network.topology import healthy_network
-from hsmctl.lab.network.vpc import HSM_PORTS, Document
+from hsmctl.lab.network.vpc import HSM_PORTS, Document, with_key_store
 from hsmctl.net.rules.explain import Question, explain
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
@@ -52,6 +53,8 @@ class LabNetwork:
         self._running = running
         self._lock = threading.Lock()
         """Held while the HSMs are updated."""
+        self.key_stores: Callable[[], Mapping[str, str]] = dict
+        """The ids of the connected key stores, by the id of their cluster."""
 
     @property
     def plan(self) -> NetworkPlan:
@@ -67,12 +70,23 @@ class LabNetwork:
             network=configuration.network,
             subnets=configuration.subnets,
             groups=tuple(cluster.security_group for cluster in clusters),
-            hsms=tuple(interface for cluster in clusters for interface in _hsm_interfaces(cluster)),
+            hsms=tuple(each for one in clusters for each in _hsm_interfaces(one) if each.zone in configuration.subnets),
         )
 
     def document(self) -> Document:
         """The network document with all active faults."""
-        return self._describe(self.plan)
+        plan, stores = self.plan, self.key_stores()
+        document = self._describe(plan)
+        for cluster in self._clusters():
+            if (store_id := stores.get(cluster.cluster_id)) and cluster.security_group in plan.groups:
+                document = with_key_store(document, plan, store_id, cluster.cluster_id, cluster.security_group)
+        return document
+
+    def subnets(self, region: str, names: Collection[str]) -> Mapping[str, SubnetPlace]:
+        """Those of the named subnets that the network has."""
+        rows = healthy_network(self.plan)["Subnets"] if region == REGION else ()
+        found = (row for row in rows if row["SubnetId"] in names)
+        return {row["SubnetId"]: SubnetPlace(row["VpcId"], row["AvailabilityZone"]) for row in found}
 
     def prepare(self, fault: Fault) -> Fault:
         """Check that the fault is possible in this lab's network.

@@ -127,6 +127,31 @@ def interface(
     }
 
 
+def with_key_store(document: Document, plan: NetworkPlan, store_id: str, cluster_id: str, group_id: str) -> Document:
+    """The document with the group and the interfaces that KMS makes when it connects a key store."""
+    own = plan.id("sg", store_id)
+    host = 255 - len(plan.groups) + plan.groups.index(group_id)
+    interfaces = [
+        interface(
+            plan,
+            plan.id("eni", store_id, zone),
+            plan.vpc_id,
+            subnet_id,
+            zone,
+            plan.within(f"{place}.{host}"),
+            (own, group_id),
+        )
+        | {"Description": f"KMS managed ENI for cluster {cluster_id}", "RequesterManaged": True}
+        for place, (zone, subnet_id) in enumerate(plan.subnets.items(), 1)
+    ]
+    named = group(plan, own, plan.vpc_id, [_permission(group_id)], []) | {"GroupName": f"kms-{store_id}"}
+    return {
+        **document,
+        "NetworkInterfaces": [*document["NetworkInterfaces"], *interfaces],
+        "SecurityGroups": [*document["SecurityGroups"], named],
+    }
+
+
 def cluster_group(plan: NetworkPlan, group_id: str) -> Row:
     """A cluster's security group; allows its members and, outside the VPC, the addresses of clients."""
     members = _permission(group_id)

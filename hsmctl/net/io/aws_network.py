@@ -7,7 +7,7 @@ This module calls the describe_* operations page by page and counts the requests
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +16,7 @@ from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkQuery
+from hsmctl.net.rules.endpoint import is_kms_description
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient
@@ -81,20 +82,8 @@ class AwsNetwork(Service):
         with self._lock:
             self._calls += 1
         with translated(source.action):
-            answer: Mapping[str, Any] | None = _call_operation(method, parameters)
-        if answer is None:
-            raise Unreachable(source.action, "the answer is not a valid AWS response", "check the endpoint URL")
+            answer: Mapping[str, Any] = method(**parameters)
         return answer
-
-
-def _call_operation(method: Callable[..., Mapping[str, Any]], parameters: Request) -> Mapping[str, Any] | None:
-    """The answer, or None if it cannot be parsed; botocore's error would quote it, including pre-shared keys."""
-    from botocore.parsers import ResponseParserError
-
-    try:
-        return method(**parameters)
-    except ResponseParserError:
-        return None
 
 
 def _kept_rows(answer: Mapping[str, Any], source: AwsOperation) -> Iterator[JsonObject]:
@@ -102,7 +91,10 @@ def _kept_rows(answer: Mapping[str, Any], source: AwsOperation) -> Iterator[Json
     found: list[Mapping[str, Any]] = [answer]
     for key in source.rows:
         found = [inner for item in found for inner in item.get(key) or ()]
-    return (_kept_fields(row, source.kept) for row in found)
+    for row in found:
+        # Descriptions can hold secrets, but that of an interface of KMS is the only sign of its owner.
+        of_kms = row.get("RequesterManaged") and is_kms_description(row.get("Description", ""))
+        yield _kept_fields(row, source.kept | {"Description"} if of_kms else source.kept)
 
 
 def _kept_fields(row: Mapping[str, object], names: frozenset[str]) -> dict[str, object]:

@@ -132,7 +132,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         },
         kept=_fields("""NetworkInterfaceId SubnetId VpcId OwnerId AvailabilityZoneId InterfaceType Status
             SourceDestCheck PrivateIpAddress PrivateIpAddresses Ipv6Addresses Ipv6Address Ipv4Prefixes Ipv4Prefix
-            Ipv6Prefixes Ipv6Prefix Groups GroupId Attachment InstanceId DeviceIndex"""),
+            Ipv6Prefixes Ipv6Prefix Groups GroupId Attachment InstanceId DeviceIndex RequesterManaged"""),
     ),
     NetworkKind.INSTANCES: AwsOperation(
         operation="DescribeInstances",

@@ -67,6 +67,11 @@ class Subnet:
         )
 
 
+def is_kms_description(text: str) -> bool:
+    """Whether this is the description that KMS gives the interfaces of a key store."""
+    return text.startswith("KMS managed ENI for cluster ")
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Interface:
     """An elastic network interface."""
@@ -83,6 +88,8 @@ class Interface:
     source_dest_check: bool
     instance_id: str
     device_index: int
+    of_kms: bool = False
+    """Whether KMS made it for a key store. Anybody can copy its description, but only AWS sets RequesterManaged."""
 
     @classmethod
     def read(cls, row: Row) -> Interface:
@@ -102,6 +109,7 @@ class Interface:
             source_dest_check=row.flag("SourceDestCheck") is True,
             instance_id=attachment.text("InstanceId"),
             device_index=attachment.number("DeviceIndex") or 0,
+            of_kms=row.flag("RequesterManaged") is True and is_kms_description(row.text("Description")),
         )
 
     def address(self, family: int) -> Address | None:

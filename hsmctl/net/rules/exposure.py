@@ -204,8 +204,14 @@ def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
 
 
 def _members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[Interface]:
-    for interface in (snapshot.interfaces or {}).values():
-        if not group_ids.isdisjoint(interface.group_ids or ()) and not registered.has(interface):
+    """The unregistered members of these groups; KMS puts the interfaces of a key store into its cluster's own group."""
+    interfaces = snapshot.interfaces or {}
+    of_hsms = (interfaces[hsm.eni_id] for hsm in registered.hsms if hsm.eni_id in interfaces)
+    own = {group_id for each in of_hsms for group_id in each.group_ids or ()}
+    for interface in interfaces.values():
+        groups = interface.group_ids or ()
+        of_key_store = interface.of_kms and not own.isdisjoint(groups)
+        if not group_ids.isdisjoint(groups) and not of_key_store and not registered.has(interface):
             yield interface
 
 

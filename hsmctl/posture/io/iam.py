@@ -11,6 +11,7 @@ from typing import Any
 
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import translated
+from hsmctl.aws.partition import iam_region
 from hsmctl.base.errors import Unreachable
 from hsmctl.connection import Connection, Service
 from hsmctl.posture.rules.account import IamUser, PolicyStatement, Principal, RootUser
@@ -81,13 +82,6 @@ class AwsAccountAccess(Service):
     @cached_property
     def _iam(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
         return self.aws.client("iam")
-
-
-def iam_region(region: str) -> str:
-    """The region of the same partition that has IAM's events."""
-    if region.startswith("us-gov-"):
-        return "us-gov-west-1"
-    return "cn-north-1" if region.startswith("cn-") else "us-east-1"
 
 
 def _user(row: Mapping[str, str]) -> IamUser:

@@ -87,7 +87,7 @@ class AwsAccountRecords(Service):
         for row in rows:
             operations = matched_by_rule(json.loads(row.get("EventPattern") or "{}"))
             with translated("events:ListTargetsByRule"):
-                if operations and events.list_targets_by_rule(Rule=row["Name"])["Targets"]:
+                if operations and any(page["Targets"] for page in pages(events.list_targets_by_rule, Rule=row["Name"])):
                     yield EventWatch(name=row["Name"], operations=operations)
 
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
@@ -98,7 +98,8 @@ class AwsAccountRecords(Service):
         """
         name = f"{_PREFIX}{cluster_id}"
         with translated("logs:DescribeLogGroups"):
-            groups = self._logs.describe_log_groups(logGroupNamePrefix=name)["logGroups"]
+            listed = pages(self._logs.describe_log_groups, "nextToken", logGroupNamePrefix=name)
+            groups = [row for page in listed for row in page["logGroups"]]
         if not groups or groups[0]["logGroupName"] != name:
             raise Conflict(
                 f"no log group {name}",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Service
@@ -25,8 +26,10 @@ class AwsRecoveryAccount(Service):
         name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
         chosen = [{"Name": name, "Values": [source]}]
         with translated("ec2:DescribeNetworkInterfaces"):
-            rows = self.aws.client("ec2", region).describe_network_interfaces(Filters=chosen)["NetworkInterfaces"]
-        return tuple(row["PrivateIpAddress"] for row in rows if "PrivateIpAddress" in row)
+            found = rows(
+                self.aws.client("ec2", region).describe_network_interfaces, "NetworkInterfaces", Filters=chosen
+            )
+        return tuple(row["PrivateIpAddress"] for row in found if "PrivateIpAddress" in row)
 
     def admit(self, cluster: Cluster, peers: Sequence[str]) -> None:
         """Allow prefixes or security groups to reach the cluster's HSMs. It can be repeated."""

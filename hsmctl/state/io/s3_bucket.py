@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 from collections.abc import Callable, Mapping
 from contextlib import closing
@@ -108,6 +110,8 @@ class S3Bucket:
         if len(body) > LARGEST_OBJECT:
             raise Conflict(key, f"it would be larger than {LARGEST_OBJECT >> 20} MiB", "change less at a time")
         options = {**self._write_options(), **({"IfMatch": replaces} if replaces else {"IfNoneMatch": "*"})}
+        # A bucket with Object Lock needs a checksum, and the SDK's own can be switched off.
+        options["ContentMD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
         with translated("s3:PutObject"):
             answer = self._call("put_object", *_ANOTHER_WRITER, Key=self._url.prefix + key, Body=body, **options)
         if answer:

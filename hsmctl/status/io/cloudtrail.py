@@ -26,6 +26,15 @@ class CloudTrailEvents:
 _CLOUDHSM = "cloudhsm.amazonaws.com"
 _MAX_PAGES = 40
 """Most pages to read, 50 events each: LookupEvents allows two requests per second and account."""
+_FEW_PAGES = 6
+"""Most pages for a lookup that another one can replace."""
+_CHANGES = (
+    *("DeleteHsm", "CreateHsm", "DeleteCluster", "CreateCluster", "InitializeCluster", "ModifyCluster"),
+    *("DeleteBackup", "RestoreBackup", "CopyBackupToRegion", "ModifyBackupAttributes", "BackupDeletedPermanently"),
+    *("PutResourcePolicy", "DeleteResourcePolicy", "TagResource", "UntagResource"),
+    *("MigrationStart", "MigrationEnd", "RollbackStart", "RollbackEnd"),
+)
+"""The names of CloudHSM's events that are not reads."""
 _IDS = re.compile(r"\b(?:cluster|hsm|backup|eni|sg|subnet|cks)-[0-9a-z]+\b|arn:[a-z-]+:kms:[\w:-]+:key/[\w-]+")
 
 
@@ -38,13 +47,24 @@ class AwsCloudTrail(Service):
         self._pages = pages
 
     def of_service(self, since: datetime, until: datetime) -> CloudTrailEvents:
-        """The events of CloudHSM itself.
+        """The changes in CloudHSM itself.
+
+        A lookup takes one attribute, so changes of CloudHSM cannot be asked for as such. They are found among the
+        changes of all services or among all events of CloudHSM, if these are few; otherwise name by name.
 
         Raises:
             Denied: IAM does not allow cloudtrail:LookupEvents.
             Unreachable: CloudTrail did not answer.
         """
-        return self._lookup("EventSource", _CLOUDHSM, since, until)
+        for key, value in (("ReadOnly", "false"), ("EventSource", _CLOUDHSM)):
+            found = self._lookup(key, value, since, until, if_few=True)
+            if not found.cut:
+                return _changes_of_cloudhsm([found])
+        return _changes_of_cloudhsm([self._lookup("EventName", name, since, until) for name in _CHANGES])
+
+    def of_operation(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
+        """The newest calls of one operation, in any service that has it."""
+        return self._lookup("EventName", name, since, until, if_few=True)
 
     def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
         """The events of KMS."""
@@ -54,7 +74,10 @@ class AwsCloudTrail(Service):
         """The events that name a resource, such as an interface or a security group."""
         return self._lookup("ResourceName", name, since, until)
 
-    def _lookup(self, key: str, value: str, since: datetime, until: datetime) -> CloudTrailEvents:
+    def _lookup(
+        self, key: str, value: str, since: datetime, until: datetime, *, if_few: bool = False
+    ) -> CloudTrailEvents:
+        """With `if_few`, it stops as soon as the events so far suggest that the period needs many pages."""
         asked: dict[str, Any] = {
             "LookupAttributes": [{"AttributeKey": key, "AttributeValue": value}],
             "StartTime": since,
@@ -62,13 +85,21 @@ class AwsCloudTrail(Service):
         }
         found: list[CloudTrailEvent] = []
         with translated("cloudtrail:LookupEvents"):
-            for _ in range(self._pages):
+            for count in range(1, self._pages + 1):
                 page = self.aws.client("cloudtrail", self._region).lookup_events(**asked)
                 found += map(_event, page["Events"])
                 if not page.get("NextToken"):
                     return CloudTrailEvents(events=found)
+                if if_few and found and (until - found[-1].at) * _FEW_PAGES <= (until - since) * count:
+                    break
                 asked["NextToken"] = page["NextToken"]
         return CloudTrailEvents(events=found, cut=True)
+
+
+def _changes_of_cloudhsm(lookups: Sequence[CloudTrailEvents]) -> CloudTrailEvents:
+    events = [each for found in lookups for each in found.events if each.service == "cloudhsm" and not each.read_only]
+    events.sort(key=lambda each: each.at, reverse=True)
+    return CloudTrailEvents(events=events, cut=any(found.cut for found in lookups))
 
 
 def _event(raw: Mapping[str, Any]) -> CloudTrailEvent:

@@ -16,7 +16,7 @@ def events(aws: EmulatedAws, key: str, value: str, **more: object) -> list[Any]:
     return found
 
 
-def test_changes_are_recorded_with_caller_and_parameters_but_reads_are_not(tmp_path: Path) -> None:
+def test_changes_are_recorded_with_caller_and_parameters_and_so_are_reads(tmp_path: Path) -> None:
     with EmulatedAws(tmp_path, whole=True) as aws:
         hsms = aws.client()
         cluster_id = create(hsms)
@@ -26,7 +26,9 @@ def test_changes_are_recorded_with_caller_and_parameters_but_reads_are_not(tmp_p
         hsms.delete_hsm(ClusterId=cluster_id, HsmId=hsm["HsmId"])
         refusal(hsms, "delete_cluster", ClusterId=ANYBODY)
         told = events(aws, "EventSource", "cloudhsm.amazonaws.com")
-        assert [each["EventName"] for each in told] == ["DeleteCluster", "DeleteHsm", "CreateHsm", "CreateCluster"]
+        assert {each["EventName"] for each in events(aws, "ReadOnly", "true")} == {"DescribeClusters"}
+        changes = [each["EventName"] for each in told if each["ReadOnly"] == "false"]
+        assert changes == ["DeleteCluster", "DeleteHsm", "CreateHsm", "CreateCluster"]
         assert {each["Username"] for each in told} == {"lab"}
         record = json.loads(next(each for each in told if each["EventName"] == "DeleteCluster")["CloudTrailEvent"])
         assert record["errorCode"] == "CloudHsmResourceNotFoundException"
@@ -39,7 +41,7 @@ def test_changes_are_recorded_with_caller_and_parameters_but_reads_are_not(tmp_p
         ]
         first = aws.client("cloudtrail").lookup_events(MaxResults=2)
         assert len(first["Events"]) == 2
-        assert len(aws.client("cloudtrail").lookup_events(NextToken=first["NextToken"])["Events"]) == 4
+        assert len(aws.client("cloudtrail").lookup_events(NextToken=first["NextToken"])["Events"]) == len(told)
 
 
 def test_events_name_iam_users_and_hide_secrets(tmp_path: Path) -> None:

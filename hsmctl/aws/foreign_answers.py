@@ -1,0 +1,48 @@
+"""Recognizes answers that do not come from AWS, such as the page of a proxy or of a captive portal.
+
+botocore parses many of them into an empty result, which would look like an account without resources.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from hsmctl.base.errors import Unreachable
+
+if TYPE_CHECKING:
+    from botocore.awsrequest import AWSResponse
+    from botocore.model import OperationModel
+
+_HTML = (b"<!doctype html", b"<html")
+_REQUEST_IDS = ("x-amzn-requestid", "x-amz-request-id")
+
+
+def not_from_aws(action: str, status: int | None = None) -> Unreachable:
+    """The error for such an answer. It does not quote the answer, which can hold secrets."""
+    why = "the answer is not a valid AWS response" + (f" (HTTP {status})" if status else "")
+    return Unreachable(action, why, "check the proxy (HTTPS_PROXY, NO_PROXY) and the endpoint URL")
+
+
+def refuse_foreign(http_response: AWSResponse, parsed: Mapping[str, Any], model: OperationModel, **_: object) -> None:
+    """Botocore's event `after-call`; raises Unreachable unless the answer can be AWS's."""
+    received = http_response.raw is not None  # not so if another handler of botocore has answered
+    if received and model.http.get("method") != "HEAD" and _is_foreign(http_response, parsed, model):
+        service = model.service_model.signing_name
+        raise not_from_aws(f"{service}:{model.name}", http_response.status_code)
+
+
+def _is_foreign(response: AWSResponse, parsed: Mapping[str, Any], model: OperationModel) -> bool:
+    has_id = any(name in response.headers for name in _REQUEST_IDS)
+    if response.status_code >= 300:
+        code = str(parsed.get("Error", {}).get("Code") or "")
+        return not code or (code.isdecimal() and not has_id)  # botocore puts the status there if it finds no code
+    if model.has_streaming_output:
+        return not has_id and "etag" not in response.headers
+    body = response.content.strip()
+    if body[:20].lower().startswith(_HTML):
+        return True
+    if has_id:
+        return False
+    members = getattr(model.output_shape, "members", {})
+    return parsed.keys().isdisjoint(members) if members else body not in (b"", b"{}")

@@ -1,0 +1,29 @@
+"""The partition of a region, which is the second part of every ARN there."""
+
+from __future__ import annotations
+
+_PARTITIONS = {
+    "us-gov-": ("aws-us-gov", "us-gov-west-1"),
+    "cn-": ("aws-cn", "cn-north-1"),
+    "us-iso-": ("aws-iso", "us-iso-east-1"),
+    "us-isob-": ("aws-iso-b", "us-isob-east-1"),
+    "eu-isoe-": ("aws-iso-e", "eu-isoe-west-1"),
+    "us-isof-": ("aws-iso-f", "us-isof-south-1"),
+    "eusc-": ("aws-eusc", "eusc-de-east-1"),
+    "": ("aws", "us-east-1"),
+}
+"""By the beginning of a region's name: its partition, and the region of that partition's global services."""
+
+
+def partition_of(region: str) -> str:
+    """The partition of a region."""
+    return _entry(region)[0]
+
+
+def iam_region(region: str) -> str:
+    """The region of the same partition that has IAM's events."""
+    return _entry(region)[1]
+
+
+def _entry(region: str) -> tuple[str, str]:
+    return next(entry for start, entry in _PARTITIONS.items() if region.startswith(start))

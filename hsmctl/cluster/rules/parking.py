@@ -1,0 +1,78 @@
+"""Parking: a cluster that was scaled to zero on purpose keeps its keys in a backup, and its clients keep old addresses.
+
+AWS does not say why a cluster has no HSMs, or which addresses they had; the operations in the journal do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.text_format import shell_word
+from hsmctl.change.rules.operation import Operation
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.host.rules.client_check import ClientState
+
+
+def parking_backup(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> Backup | None:
+    """The READY backup in which a cluster is parked; None if it is not parked.
+
+    A later backup means that the cluster has had HSMs again, and that something else removed them.
+    """
+    parking, later = _last_parking(cluster, operations)
+    if parking is None or cluster.state is not ClusterState.ACTIVE or existing_hsms(cluster) or _creations(later):
+        return None
+    backup = next((each for each in backups if each.backup_id == parking.found.get("backup_id")), None)
+    if backup is None or backup.state is not BackupState.READY:
+        return None
+    known_until = max(filter(None, (backup.created, parking.updated_at)), default=None)
+    return None if any(known_until and each.created and each.created > known_until for each in backups) else backup
+
+
+def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[str, Sequence[str]]:
+    """By zone, the addresses that the HSMs had when the cluster was last parked, and that new HSMs should ask for.
+
+    Each is asked for once, so that an address that AWS cannot give does not stop every attempt.
+    """
+    parking, later = _last_parking(cluster, operations)
+    used = {hsm.address for hsm in cluster.hsms} | {creation.old_address for creation in _creations(later)}
+    found: dict[str, list[str]] = {}
+    for deletion in _deletions(parking) if parking else ():
+        if deletion.address and deletion.address not in used:
+            found.setdefault(deletion.zone, []).append(deletion.address)
+    return found
+
+
+def address_advice(cluster: Cluster, client: ClientState) -> str:
+    """Whether a client host needs new addresses; empty if it is no client of this cluster."""
+    present = {address for hsm in cluster.active_hsms for address in (hsm.address, hsm.address6) if address}
+    host = shell_word(client.host)
+    configurations = [each.configuration for each in client.components]
+    named = [set(entry.addresses) for each in configurations if each and (entry := each.of(cluster.cluster_id))]
+    configure = f"hsmctl client configure {host} --cluster {cluster.cluster_id}"
+    if any(addresses.isdisjoint(present) for addresses in named):
+        return f"needs new addresses: {configure}"
+    if None in configurations:
+        return f"not checked, a configuration cannot be read: hsmctl client check {host}"
+    if any(addresses - present for addresses in named):
+        return f"has a valid address, and some that no HSM has: {configure}"
+    return "its addresses are valid" if named else ""
+
+
+def _last_parking(cluster: Cluster, operations: Sequence[Operation]) -> tuple[Operation | None, Sequence[Operation]]:
+    """The last operation that deleted the cluster's last HSM, and the operations on the cluster after it."""
+    own = [each for each in operations if each.plan.cluster_id == cluster.cluster_id]
+    places = [place for place, each in enumerate(own) if any(deletion.last for deletion in _deletions(each))]
+    return (own[places[-1]], own[places[-1] + 1 :]) if places else (None, ())
+
+
+def _deletions(operation: Operation) -> list[HsmDeletion]:
+    steps = (each.step for each in operation.steps if each.changed)
+    return [HsmDeletion.of(step.inputs) for step in steps if step.action == ClusterAction.DELETE_HSM]
+
+
+def _creations(operations: Sequence[Operation]) -> list[HsmCreation]:
+    steps = (each.step for operation in operations for each in operation.steps if each.changed)
+    return [HsmCreation.of(step.inputs) for step in steps if step.action == ClusterAction.CREATE_HSM]
