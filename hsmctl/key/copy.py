@@ -127,7 +127,7 @@ class KeyCopy(Service):
 
         return self.connection.token_opener.look([end.replica], _SECONDS, look)
 
-    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
         if key.identity.object_class not in SECRET:
             yield f"creating {uri_of(key.identity)} on {TokenInputs.at(step.inputs, 'to').name}"
@@ -136,12 +136,12 @@ class KeyCopy(Service):
         listed = yield from self._copy_secret(step, key)
         yield "checking that both tokens hold the same key"
         if proved := self._prove_equal(step, listed):
-            return {"proved": proved}
+            return _with_proof(results, listed, proved)
         with self._opened(step, "to") as (_target, token):
             what = f"cannot copy {listed.identity}"
             raise rejected(token, _find_one(token, listed), what, "the copy has another key value", "hsmctl key show")
 
-    def _look(self, step: Step, _: StepResults) -> StepResults | None:
+    def _look(self, step: Step, results: StepResults) -> StepResults | None:
         """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first.
 
         Somebody else may have created the object on the target meanwhile. It is changed only if nothing shows that,
@@ -164,7 +164,7 @@ class KeyCopy(Service):
             raise Conflict(f"cannot copy {key.identity}", why, "hsmctl key show")
         with self._opened(step, "to") as (target, token):
             _check_copy(token, listed, arrived, delete=bool(same) or proved == _PROVED)
-        return {"proved": proved} if proved else {}
+        return _with_proof(results, listed, proved) if proved else {}
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it."""
@@ -246,6 +246,13 @@ class KeyCopy(Service):
 
     def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
         return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
+
+
+def _with_proof(results: StepResults, key: Key, proved: str) -> StepResults:
+    """The result of a proof. That of one key never hides that an earlier key was not proved."""
+    if proved != _PROVED:
+        return {"proved": proved, "not_proved": ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))}
+    return {} if "not_proved" in results else {"proved": proved}
 
 
 def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None:

@@ -61,7 +61,7 @@ class KeyRotate(Service):
 
         replica, create, old, taken = self.connection.token_opener.look(scope.replicas, seconds, look)
         new = [Key(identity=each, key_type="") for each in new_identities(spec_of_inputs(create.inputs))]
-        steps = (create, *replication_check(new, replica, scope.cluster_id))
+        steps = (create, *replication_check(new, replica, scope.cluster_id, "disable the old key" if disable else None))
         why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}" if taken else ""
         free = Precondition(what=f"the label {label} is free", holds=not taken, why=why, fix="choose another --label")
         if disable:

@@ -6,7 +6,8 @@ its host is connected to every HSM that AWS lists as ACTIVE.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,12 +19,14 @@ from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
+_logger = logging.getLogger(__name__)
 _LOOK_SECONDS = 1.0
 _ANSWER_SECONDS = 15.0
 """Time for cloudhsm-cli's last answer after the waiting time."""
@@ -48,7 +51,7 @@ class Coverage:
 
 
 class KeyCoverage(Service):
-    """Asks cloudhsm-cli whether every HSM has keys."""
+    """Asks cloudhsm-cli what PKCS#11 does not show of keys."""
 
     def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> Coverage | None:
         """Wait until every HSM behind these tokens has the keys; None if the tokens hide no HSMs."""
@@ -67,6 +70,23 @@ class KeyCoverage(Service):
                 return self._reported(replica, keys, deadline)
         except HsmctlError as error:
             return _unknown(f"{error.what}: {error.why}", error.hint)
+
+    def without_quorum(self, replica: Replica, login: Login, keys: Iterable[Identity]) -> frozenset[Identity]:
+        """Those of the keys whose use needs no approval, as cloudhsm-cli reports; none if it cannot be asked."""
+        if not replica.cluster_id or not self.connection.consoles.names():
+            return frozenset()
+        try:
+            with (
+                self.connection.console.open(replica.cluster_id) as console,
+                console.login(login, Role.CRYPTO_USER) as session,
+            ):
+                listed, _ = session.keys()
+        except HsmctlError as error:
+            _logger.warning("quorum values of keys were not read: %s", error)
+            return frozenset()
+        free = {(key.object_class, key.label) for key in listed if key.use_quorum in (0, 1)}
+        free -= {(key.object_class, key.label) for key in listed if key.use_quorum not in (0, 1)}
+        return frozenset(key for key in keys if (key.object_class, text(key.label)) in free)
 
     def _reported(self, replica: Replica, keys: Sequence[Identity], deadline: float) -> Coverage:
         cluster_id = replica.cluster_id

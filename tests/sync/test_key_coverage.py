@@ -11,10 +11,11 @@ from support.command_run import hsmctl
 from support.host.memory_clients import MemoryConsoles
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, Partial
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.replication_check import ReplicationCheck, replication_check
 from hsmctl.sync.canary import LABEL
 from hsmctl.token.rules.key import ObjectClass
 
@@ -80,3 +81,12 @@ def test_public_keys_of_other_users_do_not_stop_a_canary(world: World, tmp_path:
     world.tokens.held["prod"].append(replace(key, identity=key.identity._replace(object_class=ObjectClass.PUBLIC)))
     report(world, "full")
     assert hsmctl(world, "sync", "canary", context=CONTEXT, folder=tmp_path).code == ExitCode.OK
+
+
+def test_the_old_key_is_not_disabled_without_evidence_for_the_new_one(world: World) -> None:
+    key = aes("new")
+    world.tokens.held["prod"].append(key)
+    connection = world.hsmctl(CONTEXT)
+    (step,) = replication_check([key], connection.token("prod"), CLUSTER, "disable the old key")
+    with pytest.raises(Partial, match="cannot disable the old key yet"):
+        list(connection.use(ReplicationCheck).runners[step.action].run(step, {}))

@@ -102,6 +102,8 @@ class BaselineRow:
     changed: tuple[str, ...]
     """Names that now belong to a different key value."""
     new: int
+    not_compared: int
+    """Keys that still exist, but have no comparable check value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,7 +224,9 @@ def _scarce(row: ComparedKey) -> ScarceRow:
 
 def _baseline(drift: BaselineChanges) -> BaselineRow:
     gone, changed = (tuple(map(_titled, names)) for names in (drift.gone, drift.changed))
-    return BaselineRow(taken_at=drift.taken_at, gone=gone, changed=changed, new=drift.new)
+    return BaselineRow(
+        taken_at=drift.taken_at, gone=gone, changed=changed, new=drift.new, not_compared=drift.not_compared
+    )
 
 
 def _titled(name: Identity) -> str:
@@ -376,6 +380,7 @@ def _scarce_table(scarce: Sequence[ScarceRow], page: Page) -> list[str]:
 def _baseline_lines(found: BaselineRow) -> Iterator[str]:
     """The changes since a baseline."""
     counts = f"{len(found.gone):,} gone, {len(found.changed):,} changed, {found.new:,} new"
+    counts += f", {found.not_compared:,} compared by name only" if found.not_compared else ""
     yield f"since the baseline of {instant(found.taken_at)}: {counts}"
     yield from (f"{Mark.BAD.glyph} {brief(name)} is gone" for name in found.gone)
     yield from (f"{Mark.DIFFERENT.glyph} {brief(name)} has a different key value" for name in found.changed)

@@ -36,10 +36,12 @@ class BaselineChanges:
     """Names that now belong to a different key value, sorted by label."""
     new: int
     """Number of new keys."""
+    not_compared: int
+    """Number of keys that still exist, but whose values cannot be compared."""
 
     @property
     def kept(self) -> bool:
-        """Whether every key of the baseline still exists unchanged."""
+        """Whether every key of the baseline still exists, without a known change."""
         return not self.gone and not self.changed
 
 
@@ -57,6 +59,7 @@ def since(then: Baseline, readings: Sequence[Reading]) -> BaselineChanges:
         gone=tuple(sorted(then.keys.keys() - now.keys(), key=_by_label)),
         changed=tuple(sorted(changed, key=_by_label)),
         new=len(now.keys() - then.keys.keys()),
+        not_compared=sum(not _comparable(then.keys[name], now[name]) for name in then.keys.keys() & now.keys()),
     )
 
 
@@ -71,8 +74,11 @@ def _materials(readings: Sequence[Reading]) -> Mapping[Identity, Materials]:
 
 def _other(then: Materials, now: Materials) -> bool:
     """Whether the fingerprints can be compared and none of them is the same."""
-    ways = {(one.kind, one.by) for one in then} & {(one.kind, one.by) for one in now}
-    return bool(ways) and then.isdisjoint(now)
+    return _comparable(then, now) and then.isdisjoint(now)
+
+
+def _comparable(then: Materials, now: Materials) -> bool:
+    return bool({(one.kind, one.by) for one in then} & {(one.kind, one.by) for one in now})
 
 
 def _by_label(identity: Identity) -> tuple[bytes, str, bytes]:

@@ -66,11 +66,15 @@ def usable(inventory: Inventory) -> frozenset[Identity]:
 
 
 def refusals(
-    replica: Replica, inventory: Inventory, permission: ProofPermission, certify: Certify
+    replica: Replica,
+    inventory: Inventory,
+    permission: ProofPermission,
+    certify: Certify,
+    without_quorum: Container[Identity] = (),
 ) -> Mapping[Identity, str]:
     """The keys that must not be used, and why. If several keys share an identity, a reason against one applies to all.
 
-    The inventory must include certificates.
+    The inventory must include certificates. On CloudHSM only keys that are known to be `without_quorum` are used.
     """
     if permission.everything:
         return {}
@@ -81,7 +85,8 @@ def refusals(
     for key in inventory.keys:
         if key.identity.object_class in _CLASSES:
             authority = key.identity.key_id in certified or key.identity.label in certified
-            objections = _reasons_against(key, replica, inventory.user, permission, authority=authority)
+            guarded = "cloudhsm" in replica.address and key.identity not in without_quorum
+            objections = _reasons_against(key, inventory.user, permission, authority=authority, guarded=guarded)
             if why := next((why for applies, why in objections if applies), None):
                 found[key.identity] = why
     return found
@@ -133,13 +138,13 @@ _OTHER_USES = frozenset(("encrypt", "decrypt", "sign", "derive"))
 
 
 def _reasons_against(
-    key: Key, replica: Replica, user: str, permission: ProofPermission, *, authority: bool
+    key: Key, user: str, permission: ProofPermission, *, authority: bool, guarded: bool
 ) -> Iterable[tuple[bool, str]]:
     """The possible reasons against using a key, and whether each applies."""
     label = text(key.identity.label)
     yield user.lower() == "kmsuser" or is_kms_label(label), "it belongs to kmsuser"
     yield not any(fnmatchcase(label, pattern) for pattern in permission.patterns), "deep_allow does not name it"
-    yield "cloudhsm" in replica.address, "it may need a quorum, which CloudHSM's PKCS#11 library does not show"
+    yield guarded, "it may need a quorum, which only cloudhsm-cli on a client host shows"
     yield "trusted" in key.attributes, "it is trusted"
     yield authority, "it has a CA certificate"
     wraps = [use for use in ("wrap", "unwrap") if use in key.attributes]
