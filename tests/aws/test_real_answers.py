@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from datetime import timedelta
 from functools import cache
 from types import SimpleNamespace
@@ -10,7 +11,8 @@ from types import SimpleNamespace
 import pytest
 from botocore.awsrequest import AWSResponse
 from botocore.exceptions import ClientError
-from support.world import NOW, REGION, with_clients
+from support.command_run import hsmctl
+from support.world import NOW, REGION, World, with_clients
 from urllib3 import HTTPResponse
 
 from hsmctl.aws.errors import translated
@@ -119,3 +121,9 @@ def test_an_old_deletion_is_found_among_reads_and_changes_of_other_services(othe
 def test_the_partition_follows_the_region() -> None:
     regions = ("eu-west-1", "us-gov-east-1", "cn-northwest-1", "us-isob-east-1")
     assert [partition_of(region) for region in regions] == ["aws", "aws-us-gov", "aws-cn", "aws-iso-b"]
+
+
+def test_a_policy_has_the_partition_of_its_region() -> None:
+    printed = hsmctl(World(), "iam", "policy", "provisioner", "--in", "cn-north-1", "--state", "s3://team/p").out
+    assert set(re.findall(r'"arn:([^:]+):', printed)) == {"aws-cn"}
+    assert hsmctl(World(), "iam", "policy", "scaler", "--in", "cn-north-1", "--partition", "aws").code == 2

@@ -9,6 +9,7 @@ import pytest
 from support.key.key_token import HeldTokens
 from support.kms.kms_world import KmsWorld
 
+from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -86,3 +87,26 @@ def test_what_kms_cannot_import_is_refused_before_a_kms_key_exists(world, token)
     ):
         assert says in world.run(f"kms key import --from {words}", code).err
     assert world.client.list_keys()["Keys"] == []
+
+
+def test_an_import_waits_while_kms_does_not_show_the_new_key(world, token):
+    generate(token, "late", KeyKind.EC, "P-256")
+    late = {"CreateAlias", "GetParametersForImport", "ImportKeyMaterial", "GetPublicKey"}
+    answer = world.kms.answer
+
+    def lagging(call):
+        if call.operation in late:
+            late.remove(call.operation)
+            raise AwsError("NotFoundException", "The key does not exist.")
+        return answer(call)
+
+    world.kms = SimpleNamespace(answer=lagging)
+    world.run("kms key import --from late --alias late --for sign --expires never")
+    assert not late
+
+
+def test_a_key_policy_must_allow_its_own_change(world, token):
+    generate(token, "own")
+    policy = world.folder / "policy.json"
+    policy.write_text('{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "kms:Decrypt"}]}')
+    assert "kms:PutKeyPolicy" in world.run(f"kms key import --from own --expires never --policy {policy}", 5).err
