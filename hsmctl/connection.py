@@ -394,11 +394,23 @@ class Connection:
 
     def secret(self, source: Source, prompt: Prompt) -> Secret:
         """The secret from its source, read once in a run."""
-        return self.passwords.of(source, prompt, self.ask)
+        return self.passwords.of(source, prompt, self._asker(source))
 
     def asked(self, prompt: Prompt) -> Secret:
-        """A secret that is always typed, once for each change."""
-        return self.answers.of(Source(SourceKind.PROMPT), prompt, self.ask)
+        """A secret that is read once for each change: from where the context keeps a user's password, else typed."""
+        known = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
+        source = (self.context.password_source(prompt.owner) if known else None) or Source(SourceKind.PROMPT)
+        return self.answers.of(source, prompt, self._asker(source))
+
+    def _asker(self, source: Source) -> Callable[[Prompt], Secret]:
+        if not source.in_aws:
+            return self.ask
+        from hsmctl.aws.secrets import AwsPassword
+
+        without_user = {entry.name for entry in self.context.tokens if not entry.user}
+        return lambda prompt: AwsPassword(
+            self.aws, source, "" if prompt.owner in without_user else prompt.owner
+        ).required()
 
     def check_may_write(self) -> str | None:
         """Refuse a change that the context forbids; else the reason given for changing a protected context, if any.

@@ -11,6 +11,7 @@ class AccessAction(StrEnum):
     CREATE_USER = "create-user"
     DELETE_USER = "delete-user"
     CHANGE_PASSWORD = "change-password"  # noqa: S105 - an action, not a password
+    PROMOTE_PASSWORD = "promote-password"  # noqa: S105
     ENROL_MFA = "enrol-mfa"
     REMOVE_MFA = "remove-mfa"
     CHECK_USER = "check-user"

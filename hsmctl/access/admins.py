@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.access.approvals import ApprovalRequest, Approvals
+from hsmctl.access.passwords import Passwords
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.change.rules.plan import Plan, Step
@@ -25,7 +26,7 @@ Act = Callable[["CliSession", Approval | None], None]
 
 
 class Admins(Service):
-    """Logs admins in for the steps of plans. Passwords are asked for and never stored."""
+    """Logs admins in for the steps of plans."""
 
     def act(self, step: Step, service: QuorumTopic | None, act: Act) -> Generator[str, None, None]:
         """Run `act` as the step's admin; yields progress messages. Without a service no approval is needed.
@@ -69,7 +70,10 @@ class Admins(Service):
         return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt))
 
     def _credentials(self, access: AdminAccess) -> tuple[Login, SigningKey | None]:
-        login = Login(access.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin)))
+        if access.admin_sink:
+            login = Login(access.admin, self.use(Passwords).saved(access.admin_sink, access.admin))
+        else:
+            login = Login(access.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin)))
         return login, self.signing_key(access.admin_key) if access.admin_key else None
 
 

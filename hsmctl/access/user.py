@@ -2,7 +2,7 @@
 
 CloudHSM does not repair users. cloudhsm-cli changes only the HSMs that it is connected to, and an HSM that misses a
 change stays different. So every plan first checks that all HSMs are connected, and ends with a check of the user's
-coverage. Passwords are asked for when a step runs; no plan contains them.
+coverage. Passwords are read or asked for when a step runs; no plan contains them.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from datetime import timedelta
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Act, AdminPlans, Admins
+from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
@@ -22,6 +23,7 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
@@ -34,12 +36,13 @@ from hsmctl.host.rules.user import (
     Role,
     Trouble,
     check_name,
-    check_password,
     find,
 )
 
 AGAIN = timedelta(minutes=15)
 """When the coverage should be checked again: an HSM that is added now gets its users from an earlier snapshot."""
+_SETTING = (AccessAction.CREATE_USER, AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
+"""The steps that set a password."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +70,10 @@ class RoleInputs(UserInputs):
     """A user whose password or MFA changes."""
 
     role: Role
+    sink: str = ""
+    """Where the password to set is kept; empty if it is typed."""
+    rotate: str | None = None
+    """Set if the place has the old password, and the new one is pending beside it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -107,12 +114,13 @@ class UserAccounts(AdminPlans):
     def playbook(self) -> Playbook:
         """How the steps of user plans are run."""
         runners: dict[str, Runner] = {
-            AccessAction.CREATE_USER: Runner(self._create, self._created, uses=admin_uses),
+            AccessAction.CREATE_USER: Runner(self._create, self._created, uses=_setting_uses),
             AccessAction.DELETE_USER: Runner(self._delete, self._deleted, uses=admin_uses),
             # It cannot be checked whether the new password is set; setting it again is harmless.
-            AccessAction.CHANGE_PASSWORD: Runner(self._change_password, lambda _, __: None, uses=admin_uses),
+            AccessAction.CHANGE_PASSWORD: Runner(self._change_password, lambda _, __: None, uses=_setting_uses),
+            AccessAction.PROMOTE_PASSWORD: Runner(self._promote, lambda _, __: None, uses=_setting_uses),
             AccessAction.ENROL_MFA: Runner(self._enrol, self._enrolled, uses=admin_uses),
-            AccessAction.REMOVE_MFA: Runner(self._disenrol, self._disenrolled, uses=admin_uses),
+            AccessAction.REMOVE_MFA: Runner(self._disenrol, self._disenrolled, uses=_setting_uses),
             AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
         }
         return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
@@ -133,8 +141,8 @@ class UserAccounts(AdminPlans):
                 users=console.users(),
             )
 
-    def plan_create(self, cluster: Cluster, access: AdminAccess, name: str, role: Role) -> Plan:
-        """Plan to create a user on every HSM.
+    def plan_create(self, cluster: Cluster, access: AdminAccess, name: str, role: Role, sink: str = "") -> Plan:
+        """Plan to create a user on every HSM; `sink` is the place of its password, if not the context's.
 
         Raises:
             UsageError: CloudHSM does not accept the name.
@@ -148,7 +156,7 @@ class UserAccounts(AdminPlans):
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
         return self._user_plan(
-            cluster, access, f"create user {name}", (create, _check_step(access, name)), ChangeEffects(user=name)
+            cluster, access, f"create user {name}", (create, _check_step(access, name)), ChangeEffects(user=name), sink
         )
 
     def plan_delete(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
@@ -162,20 +170,22 @@ class UserAccounts(AdminPlans):
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         return self._plan(cluster, access, f"delete user {user.name}", steps, effects)
 
-    def plan_password(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
-        """Plan to set a password, which also unlocks the user.
+    def plan_password(self, cluster: Cluster, access: AdminAccess, name: str, sink: str = "") -> Plan:
+        """Plan to set a password, which also unlocks the user: that of `sink`, else a new one in the context's place.
 
         Raises:
             Conflict: there is no such user, or HSMs disagree about its role.
         """
         user = self._find(cluster, access, name)
-        return self._user_plan(
-            cluster,
-            access,
-            f"change the password of {user.name}",
-            _password_steps(access, user),
-            _effects_on_approver(user),
-        )
+        place = self.use(Passwords).place(user.name)
+        rotates = not sink and place not in ("", FROM_CONTEXT)
+        steps = self._rotating(access, user, place) if rotates else _password_steps(access, user)
+        title = f"change the password of {user.name}"
+        plan = self._user_plan(cluster, access, title, steps, _effects_on_approver(user), sink)
+        if sink and place and place != self.use(Passwords).place(user.name, sink):
+            stale = f"the context still reads the old password from {self.use(Passwords).says(place, user.name)}"
+            return replace(plan, warnings=(*plan.warnings, stale))
+        return plan
 
     def plan_unlock(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to unlock a user by setting a password. It may be the old one.
@@ -252,20 +262,29 @@ class UserAccounts(AdminPlans):
         return find(self.list(cluster, access.host).users, name)
 
     def _user_plan(
-        self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
+        self,
+        cluster: Cluster,
+        access: AdminAccess,
+        title: str,
+        steps: tuple[Step, ...],
+        effects: ChangeEffects,
+        sink: str = "",
     ) -> Plan:
         """A plan for which the quorum of the service `user` may have to approve."""
         guarded = replace(effects, service=QuorumTopic.USER)
+        steps = tuple(self._placed(step, sink) for step in steps)
         return self._plan(cluster, access, title, steps, guarded, _warnings(effects))
 
     def _create(self, step: Step, _: StepResults) -> Wait[StepResults]:
         new = CreationInputs.of(step.inputs)
         name, role = new.name, new.role
-        if new.current or self._user(step) is not None:
+        if not new.current and self._user(step) is None:
+            password = yield from self._new_password(step)
+        elif new.sink:
+            password = self.use(Passwords).saved(new.sink, name)
+        else:
             yield f"{name} exists on some HSMs: enter its current password, so that all HSMs have the same"
             password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name))
-        else:
-            password = self._new_password(name)
         yield from self._approved(step, lambda session, approval: session.create_user(name, role, password, approval))
         return {"user": name}
 
@@ -285,7 +304,7 @@ class UserAccounts(AdminPlans):
 
     def _change_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
-        name, role, password = user.name, user.role, self._new_password(user.name)
+        name, role, password = user.name, user.role, (yield from self._new_password(step))
         yield from self._approved(
             step, lambda session, approval: session.change_password(name, role, password, approval)
         )
@@ -306,7 +325,7 @@ class UserAccounts(AdminPlans):
 
     def _disenrol(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
-        name, role, password = user.name, user.role, self._new_password(user.name)
+        name, role, password = user.name, user.role, (yield from self._new_password(step))
         yield from self._approved(
             step, lambda session, approval: session.deregister_mfa(name, role, password, approval)
         )
@@ -344,17 +363,47 @@ class UserAccounts(AdminPlans):
         with self._opened(step) as console:
             return next((user for user in console.users() if user.name == name), None)
 
-    def _new_password(self, name: str) -> Secret:
-        """Ask for a new password twice.
+    def _new_password(self, step: Step) -> Wait[Secret]:
+        """The password that a step sets; a generated one is saved first."""
+        user, passwords = RoleInputs.of(step.inputs), self.use(Passwords)
+        if not user.rotate:
+            return passwords.provided(user.sink, user.name)
+        return passwords.filled(passwords.storage(user.sink, user.name).pending())
 
-        Raises:
-            UsageError: CloudHSM does not accept it, or the two differ.
-        """
-        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, name))
-        check_password(password.reveal())
-        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, name, again=True)) != password:
-            raise UsageError(f"the new password of {name}", "the two entries differ", "try again")
-        return password
+    def _promote(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        user = RoleInputs.of(step.inputs)
+        storage = self.use(Passwords).storage(user.sink, user.name)
+        yield f"writing {storage.says}"
+        storage.promote()
+        return {}
+
+    def _placed(self, step: Step, sink: str) -> Step:
+        """The step with the place of the password that it sets, if it sets one and that is not typed."""
+        if step.action not in _SETTING or {"current", "rotate"} & step.inputs.keys():
+            return step
+        user, passwords = RoleInputs.of(step.inputs), self.use(Passwords)
+        if not (place := passwords.place(user.name, sink)):
+            return step
+        how = "the password in" if passwords.has(place, user.name) else "a new password, saved first in"
+        says = f"{step.says}, with {how} {passwords.says(place, user.name)}"
+        return replace(step, says=says, inputs={**step.inputs, "sink": place})
+
+    def _rotating(self, access: AdminAccess, user: HsmUser, place: str) -> tuple[Step, ...]:
+        """Steps that replace the password in a place, which keeps the old one until the HSMs have the new one."""
+        storage = self.use(Passwords).storage(place, user.name)
+        inputs = RoleInputs(name=user.name, role=_role(user), sink=place, rotate="yes")
+        how = f"with a new password, saved first in {storage.pending().says}"
+        *setting, check = _password_steps(access, user)
+        rotating = (
+            replace(step, says=f"{step.says}, {how}", inputs={**step.inputs, **inputs.stored()}) for step in setting
+        )
+        says = f"replace the old password in {storage.says}"
+        return *rotating, access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs), check
+
+
+def _setting_uses(step: Step, found: StepResults) -> Uses:
+    admin, place = admin_uses(step, found), place_uses(RoleInputs.of(step.inputs).sink)
+    return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:

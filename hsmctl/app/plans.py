@@ -22,6 +22,7 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "backup": ("hsmctl.cluster.backups", "Backups"),
     "client": ("hsmctl.access.client_setup", "ClientSetups"),
     "cluster": ("hsmctl.initialization.playbook", "AllClusterSteps"),
+    "cluster up": ("hsmctl.initialization.up_playbook", "UpSteps"),
     "integration": ("hsmctl.integration.plans", "IntegrationPlans"),
     "key": ("hsmctl.key.playbook", "KeySteps"),
     "kms": ("hsmctl.kms.playbook", "KmsSteps"),

@@ -22,7 +22,10 @@ from hsmctl.base.text_format import shell_word
 _SHOWN = "•••"
 _ENCRYPTED = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
 """The modules of `keyring.backends` that encrypt passwords."""
-_FORMS = '{ prompt = true }, { file = "…" }, { fd = 3 }, { keyring = ["service", "user"] }, { command = ["…"] }'
+_FORMS = (
+    '{ prompt = true }, { file = "…" }, { fd = 3 }, { keyring = ["service", "user"] }, { command = ["…"] }, '
+    '{ secretsmanager = "…" }, { ssm = "…" }'
+)
 
 
 @final
@@ -132,6 +135,14 @@ class SourceKind(StrEnum):
     FD = "fd"
     KEYRING = "keyring"
     COMMAND = "command"
+    SECRETS_MANAGER = "secretsmanager"
+    PARAMETER = "ssm"
+    """The Parameter Store of AWS Systems Manager."""
+
+
+_IN_AWS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER)
+PENDING_SUFFIX = ".pending"
+"""Appended to the name of a parameter or file for a new password that is not set on the HSMs yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +151,18 @@ class Source:
 
     kind: SourceKind
     where: tuple[str, ...] = ()
-    """Path of the file, number of the descriptor, keyring service and user, or the command with its arguments."""
+    """Path, number of the descriptor, keyring service and user, command with its arguments, or name or ARN in AWS."""
+
+    @property
+    def in_aws(self) -> bool:
+        """Whether it is a secret or a parameter."""
+        return self.kind in _IN_AWS
+
+
+def aws_source(text: str) -> Source | None:
+    """The source that `secretsmanager:NAME` or `ssm:NAME` names; None for any other text."""
+    kind, _, name = text.partition(":")
+    return Source(SourceKind(kind), (name,)) if kind in _IN_AWS and name else None
 
 
 def redact(text: str) -> str:
@@ -155,7 +177,7 @@ def redact(text: str) -> str:
 
 
 def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 30.0) -> Secret:
-    """Read a secret from its source; `ask` prompts the user, `seconds` is the time limit of a command.
+    """Read a secret from its source; `ask` prompts the user or asks AWS, `seconds` is the time limit of a command.
 
     Raises:
         Denied: other users can read the file, or the keyring does not encrypt passwords.
@@ -163,7 +185,7 @@ def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 3
         Unreachable: the command did not end in time.
     """
     match source.kind:
-        case SourceKind.PROMPT:
+        case SourceKind.PROMPT | SourceKind.SECRETS_MANAGER | SourceKind.PARAMETER:
             return ask()
         case SourceKind.FILE:
             return _from_file(Path(source.where[0]))
@@ -184,7 +206,7 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
     `what` is the name of the key in the error; a relative path starts at `folder`.
 
     Raises:
-        UsageError: it is not one of the five forms.
+        UsageError: it is not one of these forms.
     """
     match raw:
         case {"prompt": True, **rest} if not rest:
@@ -197,6 +219,10 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
             return Source(SourceKind.KEYRING, (service, user))
         case {"command": [str(), *_] as words, **rest} if all(isinstance(word, str) for word in words) and not rest:
             return Source(SourceKind.COMMAND, tuple(words))
+        case {"secretsmanager": str(name), **rest} if name and not rest:
+            return Source(SourceKind.SECRETS_MANAGER, (name,))
+        case {"ssm": str(name), **rest} if name and not rest:
+            return Source(SourceKind.PARAMETER, (name,))
     # The error does not repeat the value, because it can be the secret itself.
     raise UsageError(what, "not the source of a secret", f"write one of {_FORMS}")
 

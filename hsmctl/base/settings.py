@@ -45,6 +45,8 @@ class Context:
     user: str = ""
     """The crypto user that reads and uses keys."""
     password: Source | None = None
+    passwords: Mapping[str, Source] = field(default_factory=dict)
+    """Where the passwords of admins and other users are kept, by user name in lower case."""
     customer_ca: Path | None = None
     hardware_roots: tuple[Path, ...] = ()
     """PEM files of the AWS root and the manufacturer root certificates, which verify the certificates of HSMs."""
@@ -65,6 +67,11 @@ class Context:
     """Price in USD per HSM and hour."""
     waivers: tuple[Waiver, ...] = ()
     """Findings of the posture check that are accepted."""
+
+    def password_source(self, user: str) -> Source | None:
+        """Where changes find a user's password: under `passwords`, or as `password` if that is in AWS."""
+        in_aws = user.lower() == self.user.lower() and self.password and self.password.in_aws
+        return self.passwords.get(user.lower(), self.password if in_aws else None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

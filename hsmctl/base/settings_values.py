@@ -204,6 +204,10 @@ def _source(raw: object, what: str, path: Path) -> Source:
     return parse_source(raw, what, path.parent)
 
 
+def _sources(raw: object, what: str, path: Path) -> Mapping[str, Source]:
+    return {user.lower(): _source(each, f"{what}.{user}", path) for user, each in table(raw, what, path).items()}
+
+
 def _file_source(raw: object, what: str, path: Path) -> Source:
     return Source(SourceKind.FILE, (_module(raw, what, path),))
 
@@ -220,6 +224,7 @@ _KEYS: Mapping[str, _Parser] = {
     "clusters": _strings,
     "user": _string,
     "password": _source,
+    "passwords": _sources,
     "customer_ca": _path,
     "hardware_roots": _paths,
     "subnets": _string_map,

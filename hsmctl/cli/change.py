@@ -54,7 +54,9 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
         click.option(
             "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
         ),
-        click.option("--confirm", metavar="XXXXXX", help="Last 6 characters of the id, to confirm."),
+        click.option(
+            "--confirm", metavar="XXXXXX", help="Text that confirms the plan, usually the last 6 characters of the id."
+        ),
         click.option("--dry-run", is_flag=True, help="Show the plan without changing anything."),
     ):
         option(call)
@@ -99,6 +101,8 @@ def run_change(
     check_preconditions(plan)
     if plan.destructive:
         confirm(clipped(plan.title), plan.confirmation, options.confirm)
+    elif plan.confirmed_by:
+        confirm(clipped(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
     events = connection.operations.apply(plan, session.playbook(connection, plan.noun))
     if finish is not None:
         return finish(plan, events)

@@ -84,7 +84,7 @@ def plan_document(plan: Plan) -> PlanShown:
         region=plan.region,
         account=plan.account,
         destructive=plan.destructive,
-        confirmation=plan.confirmation if plan.destructive else None,
+        confirmation=plan.confirmation if plan.destructive or plan.confirmed_by else None,
         ready=not plan.unmet,
         preconditions=tuple(map(_precondition, plan.preconditions)),
         steps=tuple(step_document(number, step) for number, step in enumerate(plan.steps, 1)),
@@ -141,7 +141,8 @@ def plan_lines(plan: PlanShown) -> Iterator[str]:
     if plan.cost:
         yield f"cost: {plan.cost}"
     if plan.confirmation:
-        yield f"{Mark.ATTENTION.glyph} marks steps that cannot be undone; confirm with {plan.confirmation}"
+        marks = f"{Mark.ATTENTION.glyph} marks steps that cannot be undone; " if plan.destructive else ""
+        yield f"{marks}confirm with {plan.confirmation}"
 
 
 def _precondition_lines(each: PreconditionRow, indent: str) -> Iterator[str]:

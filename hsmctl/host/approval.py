@@ -40,6 +40,8 @@ class AdminAccess(Inputs):
     """The client host; empty means the first that answers."""
     admin: str = ADMIN_NAME
     """The admin who logs in."""
+    admin_sink: str | None = None
+    """The place of the admin's password, if it is not the context's."""
     admin_key: str = ""
     """The admin's MFA key, if there is one."""
     bundle: str = ""

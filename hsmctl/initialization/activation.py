@@ -7,55 +7,36 @@ password there, so that another process can resume the operation.
 from __future__ import annotations
 
 import re
-import secrets
-import string
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from hsmctl.access.io.password_storage import PasswordStorage
+from hsmctl.access.passwords import Passwords, new_password, place_uses
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.connection import Connection, Service
 from hsmctl.initialization.io.activation import CliActivation
-from hsmctl.initialization.io.password_storage import password_storage
-
-FIRST_ADMIN = "admin"
-"""CloudHSM sets the name of the first admin (user guide, activate-cluster)."""
-
-PASSWORD_LENGTH = 24
-"""CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""
+from hsmctl.initialization.rules.activation_steps import (
+    FIRST_ADMIN,
+    AdminLogin,
+    NewAdmin,
+    SavedPassword,
+    activation_steps,
+    proving_step,
+    second_admin_step,
+)
 
 _NAME_LENGTH = 31
 _DIGEST_KEY = b"hsmctl activation"
 _SAID_PATH = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 _SINKS = ("sink", "admin_sink")
-
-
-@dataclass(frozen=True, kw_only=True)
-class _Password(Inputs):
-    """The inputs of a step with an admin's password."""
-
-    sink: str
-    """Where the password is saved."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _Admin(_Password):
-    name: str
-
-
-@dataclass(frozen=True, kw_only=True)
-class _NewAdmin(_Admin):
-    admin_sink: str
-    """Where the password of the first admin is saved."""
 
 
 class Activations(Service):
@@ -73,16 +54,14 @@ class Activations(Service):
             Conflict: the cluster is not INITIALIZED, or a storage place is not empty.
             UsageError: a storage place is missing, both are the same, or the second admin's name is invalid.
         """
-        first, second = (word and password_storage(word).word for word in (first, second))
+        first, second = self.use(Passwords).place(FIRST_ADMIN, first), self.use(Passwords).place(name.lower(), second)
         self._check(cluster, first, second, name)
         steps = (
-            self._writing("first", first),
-            _activating(first),
-            wait_cluster_step("active"),
-            _proving(FIRST_ADMIN, first),
-            self._writing("second", second),
-            _creating(name, first, second),
-            _proving(name, second),
+            self._writing("first", FIRST_ADMIN, first),
+            *activation_steps(first),
+            self._writing("second", name, second),
+            second_admin_step(name, first, second),
+            proving_step(name, second),
         )
         warnings = ("AWS cannot recover a lost admin password: keep the two passwords in different places",)
         seen = (self._answering(cluster),)
@@ -113,8 +92,8 @@ class Activations(Service):
         if not name or len(name) > _NAME_LENGTH or name == FIRST_ADMIN or ":" in name:
             why = "the name has 1 to 31 characters, no colon, and is not admin"
             raise UsageError(f"second admin {name}", why, "--second-admin anna")
-        for word in (first, second):
-            password_storage(word).check_free()
+        for word, user in ((first, FIRST_ADMIN), (second, name)):
+            self.use(Passwords).storage(word, user).check_free()
 
     def _answering(self, cluster: Cluster) -> Precondition:
         """Check that cloudhsm-cli reaches the HSM before any password is saved."""
@@ -125,34 +104,30 @@ class Activations(Service):
             return Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
         return Precondition(what=what, holds=True)
 
-    def _writing(self, which: str, word: str) -> Step:
+    def _writing(self, which: str, user: str, word: str) -> Step:
         return Step(
             action=ClusterAction.WRITE_SECRET,
-            says=f"save the {which} admin's new password in {password_storage(word).says}",
-            inputs=_Password(sink=word).stored(),
+            says=f"save the {which} admin's new password in {self.use(Passwords).says(word, user)}",
+            inputs=SavedPassword(sink=word, user=user).stored(),
         )
 
     def _choose(self, step: Step, _: StepResults) -> StepResults:
         """Make the password. Its digest tells it from a file of somebody else; 142 random bits cannot be guessed."""
-        password = self._unsaved[_Password.of(step.inputs).sink] = new_password()
+        password = self._unsaved[SavedPassword.of(step.inputs).sink] = new_password()
         return {"digest": password.fingerprint(_DIGEST_KEY)}
 
     def _write(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        word = _Password.of(step.inputs).sink
-        sink = password_storage(word)
-        yield f"writing {sink.says}"
-        sink.put(self._unsaved.pop(word))
-        self._read(word)
+        yield from self.use(Passwords).save(self._storage(step), self._unsaved.pop(SavedPassword.of(step.inputs).sink))
         return {}
 
     def _written(self, step: Step, found: StepResults) -> StepResults | None:
         """Done if the place holds this step's password; earlier versions stored no digest of it."""
-        if (password := password_storage(_Password.of(step.inputs).sink).read()) is None:
+        if (password := self._storage(step).read()) is None:
             return None
         return {} if found.get("digest") in (None, password.fingerprint(_DIGEST_KEY)) else None
 
     def _activate(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = self._read(_Password.of(step.inputs).sink)
+        password = self._read(SavedPassword.of(step.inputs).sink, FIRST_ADMIN)
         yield "cluster activate"
         self.use(CliActivation).activate(self.account.cluster(found["cluster_id"]), password)
         return {}
@@ -161,15 +136,15 @@ class Activations(Service):
         return {} if self.use(CliActivation).activated(self.account.cluster(found["cluster_id"])) else None
 
     def _prove(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        admin = _Admin.of(step.inputs)
+        admin = AdminLogin.of(step.inputs)
         yield f"logging {admin.name} in once"
-        password = self._read(admin.sink)
+        password = self._read(admin.sink, admin.name)
         self.use(CliActivation).login(self.account.cluster(found["cluster_id"]), admin.name, password)
         return {}
 
     def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        new = _NewAdmin.of(step.inputs)
-        first_password, password = self._read(new.admin_sink), self._read(new.sink)
+        new = NewAdmin.of(step.inputs)
+        first_password, password = self._read(new.admin_sink, FIRST_ADMIN), self._read(new.sink, new.name)
         yield f"creating {new.name}"
         cluster = self.account.cluster(found["cluster_id"])
         self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new.name, password)
@@ -177,68 +152,26 @@ class Activations(Service):
 
     def _created(self, step: Step, found: StepResults) -> StepResults | None:
         admins = self.use(CliActivation).admins(self.account.cluster(found["cluster_id"]))
-        return {} if _Admin.of(step.inputs).name in admins else None
+        return {} if AdminLogin.of(step.inputs).name in admins else None
 
-    def _read(self, word: str) -> Secret:
-        """The password, read back from its storage place.
+    def _read(self, sink: str, user: str) -> Secret:
+        return self.use(Passwords).saved(sink, user)
 
-        Raises:
-            Conflict: the place is empty.
-        """
-        sink = password_storage(word)
-        if (password := sink.read()) is None:
-            raise Conflict(sink.says, "the saved password is missing", "find out who moved or deleted it")
-        return password
-
-
-def new_password() -> Secret:
-    """A random password of letters and digits."""
-    alphabet = string.ascii_letters + string.digits
-    return Secret("".join(secrets.choice(alphabet) for _ in range(PASSWORD_LENGTH)))
+    def _storage(self, step: Step) -> PasswordStorage:
+        saved = SavedPassword.of(step.inputs)
+        return self.use(Passwords).storage(saved.sink, saved.user)
 
 
 def _uses(step: Step, _: StepResults) -> Uses:
-    places = [step.inputs[name].partition(":") for name in _SINKS if name in step.inputs]
-    return Uses(
-        files=tuple(where for kind, _, where in places if kind == "file"),
-        keyring=tuple(where for kind, _, where in places if kind == "keyring"),
-        settings=("first client",),
-    )
+    return replace(place_uses(*(step.inputs.get(name, "") for name in _SINKS)), settings=("first client",))
 
 
 def _upgraded(step: Step, plan: Plan) -> Step:
     """The step with absolute paths. Earlier versions stored them as typed, and in full in the texts of the plan."""
     said = {
-        _Password.of(each.inputs).sink: f"file:{path[1]}"
+        SavedPassword.of(each.inputs).sink: f"file:{path[1]}"
         for each in plan.steps
         if each.action == ClusterAction.WRITE_SECRET and (path := _SAID_PATH.search(each.says))
     }
     known = {name: said[word] for name, word in step.inputs.items() if name in _SINKS and word in said}
     return replace(step, inputs={**step.inputs, **known})
-
-
-def _activating(sink: str) -> Step:
-    return Step(
-        action=ClusterAction.ACTIVATE,
-        says="set the first admin's password, which activates the cluster",
-        effect=Effect.DESTROY,
-        inputs=_Password(sink=sink).stored(),
-        states=frozenset({ClusterState.INITIALIZED}),
-    )
-
-
-def _proving(name: str, sink: str) -> Step:
-    return Step(
-        action=ClusterAction.PROVE_LOGIN,
-        says=f"test the login of {name}",
-        effect=Effect.WAIT,
-        inputs=_Admin(name=name, sink=sink).stored(),
-    )
-
-
-def _creating(name: str, admin_sink: str, sink: str) -> Step:
-    return Step(
-        action=ClusterAction.CREATE_ADMIN,
-        says=f"create a second admin, {name}",
-        inputs=_NewAdmin(name=name, admin_sink=admin_sink, sink=sink).stored(),
-    )

@@ -202,7 +202,8 @@ class Initializations(Service):
         return {"identity": "UNVERIFIED" if initialization.unverified else "verified"}
 
     def _sign_uses(self, step: Step, found: StepResults) -> Uses:
-        return Uses() if self._store.load(found["cluster_id"]).signed_csr_sha256 else sign_uses(step)
+        signed = "cluster_id" in found and self._store.load(found["cluster_id"]).signed_csr_sha256
+        return Uses() if signed else sign_uses(step)
 
     def _run_sign(self, step: Step, found: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(found["cluster_id"])

@@ -8,14 +8,13 @@ operation is resumed between the two, another password is set.
 
 from __future__ import annotations
 
-import secrets
-import string
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 
 from hsmctl.access.admins import Act, Admins
+from hsmctl.access.passwords import Passwords, new_password
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -67,7 +66,7 @@ _ERROR_RECORD = "key-store-error"
 _SET_PASSWORD = f"set a random password for {KMS_USER}; create the user where it is missing"
 _UPDATE, _DESCRIBE = "kms:UpdateCustomKeyStore", "kms:DescribeCustomKeyStores"
 
-Passwords = dict[str, Secret]
+NewPasswords = dict[str, Secret]
 """The passwords of kmsuser that one operation has set and not yet given to KMS, by cluster."""
 
 
@@ -182,7 +181,7 @@ class KeyStores(Service):
 
     def runners(self) -> Mapping[str, Runner]:
         """The runners for one operation. Only they hold the password that they set; this service lives longer."""
-        passwords: Passwords = {}
+        passwords: NewPasswords = {}
         return {
             ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses),
             KmsAction.SET_KMS_USER: Runner(partial(self._set_password, passwords), repeat, uses=admin_uses),
@@ -290,7 +289,7 @@ class KeyStores(Service):
         yield from self.use(Admins).act(step, None, lambda *_: None)
         return {}
 
-    def _set_password(self, passwords: Passwords, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _set_password(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
         planned = AdminAccess.of(step.inputs)
         cluster_id, host, role = planned.cluster_id, planned.host, Role.CRYPTO_USER
         # A resumed operation comes here from a later step, which does not have these preconditions.
@@ -299,7 +298,9 @@ class KeyStores(Service):
             precondition.check()
         with self.connection.console.open(cluster_id, host) as console:
             user = next((user for user in console.users() if user.name == KMS_USER), None)
-        new = Secret("".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(32)))
+        place = self.use(Passwords).place(KMS_USER)
+        new = (yield from self.use(Passwords).provided(place, KMS_USER)) if place else new_password()
+        check_kms_password(new.reveal())
         if user is None or user.coverage != FULL:
             yield from self._as_admin(
                 step, lambda session, approval: session.create_user(KMS_USER, role, new, approval)
@@ -315,7 +316,7 @@ class KeyStores(Service):
         """Change kmsuser; approvers are shown this change, whichever step makes it."""
         yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
 
-    def _password(self, passwords: Passwords, step: Step) -> Wait[Secret]:
+    def _password(self, passwords: NewPasswords, step: Step) -> Wait[Secret]:
         if PasswordInputs.of(step.inputs).typed:
             password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER))
             check_kms_password(password.reveal())
@@ -326,7 +327,7 @@ class KeyStores(Service):
             yield from self._set_password(passwords, step, {})
         return passwords.pop(cluster_id)
 
-    def _create(self, passwords: Passwords, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _create(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
         new, cluster_id = NewStoreInputs.of(step.inputs), AdminAccess.of(step.inputs).cluster_id
         password = yield from self._password(passwords, step)
         return _new_store(new.name, self._changes.create(new.name, cluster_id, new.anchor, password))
@@ -336,7 +337,7 @@ class KeyStores(Service):
         found = (store for store in self.use(AwsKeyStores).all() if (store.name, store.cluster_id) == wanted)
         return next((_new_store(store.name, store.store_id) for store in found), None)
 
-    def _give_password(self, passwords: Passwords, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _give_password(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
         self._changes.give_password(_store_id(step), (yield from self._password(passwords, step)))
         self._record_error(step, "")
         return {}

@@ -1,27 +1,39 @@
-"""`lab up`: create the lab's cluster step by step, through the same services as a real one.
+"""`lab up`: create the lab's cluster with the steps of `cluster up`.
 
-Each round reads the state of the cluster and does the next missing step, so an interrupted `lab up` continues where it
-stopped.
+The lab's supervisor does the work of the client host, which is much faster than cloudhsm-cli over SSH. Each round plans
+from the state of the cluster, so an interrupted `lab up` continues where it stopped.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from datetime import timedelta
 from typing import assert_never
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted
+from hsmctl.change.operations import Runner
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
-from hsmctl.change.rules.plan import Plan
-from hsmctl.cluster.clusters import Clusters
-from hsmctl.cluster.hsms import Hsms
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
-from hsmctl.cluster.rules.scale import emptiest_zones
+from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.connection import Connection, Service
-from hsmctl.initialization.initialization import Initializations
+from hsmctl.host.rules.user import Role
 from hsmctl.initialization.playbook import AllClusterSteps
+from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
+from hsmctl.initialization.rules.up_steps import (
+    ClientInputs,
+    PlannedUser,
+    UpAction,
+    UpTarget,
+    planned_cluster,
+    up_steps,
+)
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.scenario import Scenarios
 from hsmctl.lab_client.values import CloneUser, LabClone, LabOptions, LabStatus
@@ -31,6 +43,7 @@ _PATIENCE = timedelta(seconds=5)
 _ENDED = ("dead",)
 """States that only a restart of the HSM ends; an HSM that does not answer may be busy while it is cloned."""
 _NOT_UP = ("dead", "unresponsive", "building", "stopped")
+_MIGRATING = (ClusterState.MODIFY_IN_PROGRESS, ClusterState.ROLLBACK_IN_PROGRESS)
 _KEPT_BY = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
 """The fault that keeps an HSM in a state, so that it never becomes ACTIVE."""
 
@@ -110,23 +123,16 @@ class LabRunner(Service):
     def _next(
         self, connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions
     ) -> Iterator[str]:
-        """Do the next missing step."""
-        if cluster is None:
-            yield from self._apply(connection, self._plan_create(connection, status, options))
-        elif cluster.state is ClusterState.UNINITIALIZED and not cluster.hsms:
-            yield from self._apply(
-                connection, connection.use(Hsms).plan_add_together(cluster, emptiest_zones(cluster, 1))
-            )
-        elif cluster.state is ClusterState.UNINITIALIZED and cluster.certificates.csr:
-            yield from self._apply(connection, connection.use(Initializations).plan(cluster, {"ca": "context"}, {}))
-        elif cluster.state is ClusterState.INITIALIZED:
-            self._program.activate(cluster.cluster_id)
-            yield "activated"
-        elif cluster.state is ClusterState.ACTIVE:
-            yield from self._grow(connection, cluster, options)
-        elif cluster.state in (ClusterState.DEGRADED, ClusterState.DELETE_IN_PROGRESS):
+        """Do the missing steps, or wait for a state that has any."""
+        if cluster and cluster.state in (ClusterState.DEGRADED, ClusterState.DELETE_IN_PROGRESS):
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", cluster.message, "hsmctl lab reset --yes")
-        else:
+        if cluster:
+            self._check_faults(cluster)
+        if cluster and cluster.state in _MIGRATING:
+            self._pause(cluster)
+        elif (plan := _plan(connection, cluster, status, options)).steps:
+            yield from self._apply(connection, plan, options)
+        elif cluster:
             self._pause(cluster)
 
     def _pause(self, cluster: Cluster) -> None:
@@ -134,23 +140,6 @@ class LabRunner(Service):
         self.clock.sleep(0.1)
         self._check_nodes(_ENDED)
         self._check_faults(cluster)
-
-    def _plan_create(self, connection: Connection, status: LabStatus, options: LabOptions) -> Plan:
-        subnets = tuple(subnet for _, subnet in sorted((status.subnets or {}).items())[: options.zones])
-        wanted = NewCluster(subnets=subnets, hsm_type=options.hsm_type, mode=options.mode, tags={"Name": "lab"})
-        return connection.use(Clusters).plan_create_unchecked(wanted)
-
-    def _grow(self, connection: Connection, cluster: Cluster, options: LabOptions) -> Iterator[str]:
-        """Create the seed keys on the first HSM, then add the others; wait for HSMs that are being created."""
-        missing = options.hsms - len(cluster.hsms)
-        if missing <= 0:
-            self._pause(cluster)
-            return
-        if len(cluster.hsms) == 1:
-            yield from self._seed(cluster, options.seed_keys)
-        yield from self._apply(
-            connection, connection.use(Hsms).plan_add_together(cluster, emptiest_zones(cluster, missing))
-        )
 
     def _check_nodes(self, states: Collection[str]) -> None:
         """Check that no HSM process is in one of these states, whatever state AWS's interface shows.
@@ -190,12 +179,16 @@ class LabRunner(Service):
         if count and (made := self._program.seed(cluster.hsms[0].hsm_id, count)):
             yield f"created {made} seed keys"
 
-    def _apply(self, connection: Connection, plan: Plan) -> Iterator[str]:
+    def _apply(self, connection: Connection, plan: Plan, options: LabOptions) -> Iterator[str]:
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
         for operation in connection.operations.open_on(plan):
             connection.operations.abandon(operation.operation_id, "lab up continues with a new plan")
         said, patience = "", _PATIENCE
-        for event in connection.operations.apply(plan, connection.use(AllClusterSteps).playbook()):
+        usual = connection.use(AllClusterSteps).playbook()
+        playbook = replace(usual, runners={**usual.runners, ClusterAction.ACTIVATE: Runner(self._activate)})
+        for event in connection.operations.apply(plan, playbook):
+            if isinstance(event, StepStarted) and _adds_second_hsm(event.step) and (alone := self._cluster(connection)):
+                yield from self._seed(alone, options.seed_keys)
             if isinstance(event, StepProgress) and event.elapsed > patience:
                 self._check_nodes(_ENDED)
                 if cluster := self._cluster(connection):
@@ -206,6 +199,33 @@ class LabRunner(Service):
                 if told != said:
                     yield words
                 said = told
+
+    def _activate(self, _: Step, found: StepResults) -> Wait[StepResults]:
+        yield "activating"
+        self._program.activate(found["cluster_id"])
+        return {}
+
+
+def _plan(connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions) -> Plan:
+    """The plan of `cluster up` without its checks and its steps on the client host."""
+    subnets = dict(sorted((status.subnets or {}).items())[: options.zones])
+    admin = f"file:{connection.settings.lab_home / 'secrets' / FIRST_ADMIN}"
+    target = UpTarget(
+        hsms=options.hsms,
+        new=NewCluster(subnets=tuple(subnets.values()), hsm_type=options.hsm_type, mode="FIPS", tags={"Name": "lab"}),
+        authority={"ca": "context"},
+        authority_words="the lab's CA",
+        admin=PlannedUser(name=FIRST_ADMIN, role=Role.ADMIN, sink=admin),
+        client=ClientInputs(host=""),
+    )
+    every = up_steps(cluster or planned_cluster(connection.account.region, subnets), target)
+    steps = tuple(step for step in every if step.action not in (*UpAction, ClusterAction.PROVE_LOGIN))
+    return connection.plan("cluster", f"bring up lab with {counted(options.hsms, 'HSM')}", cluster, steps)
+
+
+def _adds_second_hsm(step: Step) -> bool:
+    """The seed keys are made before it, so that every other HSM starts with them."""
+    return step.action == ClusterAction.CREATE_HSM and HsmCreation.of(step.inputs).name == "hsm_1"
 
 
 def _words(event: Event) -> Iterator[str]:

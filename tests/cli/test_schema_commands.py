@@ -130,6 +130,8 @@ WITH_KMS = {"kms.store.list@1", "kms.store.show@1", "kms.store.preflight@1", "km
 """Answers that need KMS; tests/support/kms/kms_world.py checks them against their schemas."""
 AFTER_A_RESTORE = {"backup.drill@1"}
 """tests/recovery/test_drill.py checks it against its schema."""
+FROM_NOTHING = {"cluster.up@1"}
+"""tests/initialization/test_cluster_up.py checks it against its schema."""
 
 
 def views() -> Iterator[View[Any]]:
@@ -142,7 +144,7 @@ def views() -> Iterator[View[Any]]:
 
 
 def test_every_answer_has_a_shipped_schema() -> None:
-    pinned = {*COMMANDS, *ON_A_TOKEN, *AFTER_A_RESTORE, *WITH_KMS, *IN_A_TEAM}
+    pinned = {*COMMANDS, *ON_A_TOKEN, *AFTER_A_RESTORE, *WITH_KMS, *IN_A_TEAM, *FROM_NOTHING}
     assert {view.schema for view in views()} == pinned
     assert {path.stem for path in FOLDER.iterdir()} == pinned
 

@@ -176,6 +176,9 @@ class FakeAuthority:
 class FakeHardware:
     """Stands in for HardwareVerifier and accepts everything."""
 
+    def check_roots(self) -> None:
+        pass
+
     def verify(self, certificates: Certificates) -> tuple[str, ...]:
         return ("the AWS chain verifies", "the manufacturer chain verifies")
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 import click
 
 from hsmctl.access.commands.quorum import KEY, client_option
+from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.marks import Mark
 from hsmctl.cli.admin_options import AdminOptions, through
@@ -26,6 +27,12 @@ from hsmctl.sync.rules.cluster_verdict import judge
 from hsmctl.sync.rules.known_problems import seen_in
 
 _ROLES = click.Choice(list(map(str, Role)))
+_sink = click.option(
+    "--sink",
+    metavar="WHERE",
+    default="",
+    help=f"Where the password is kept: {SINK_HELP}. If nothing is there, a new one is saved first.",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,15 +95,18 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 )
 @click.argument("name")
 @click.option("--role", type=_ROLES, required=True, help="Role of the user.")
+@_sink
 @through()
 @changes
-def create_user(session: Session, name: str, role: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Create a user on every HSM. The passwords are asked for at the terminal.
+def create_user(session: Session, name: str, role: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
+    """Create a user on every HSM. Passwords that the context does not name are asked for at the terminal.
 
     Refused while the client host is not connected to every HSM, or while an HSM is being added or removed: that HSM
     would never get the user.
     """
-    return run_change(session, options, lambda: _users(session).plan_create(*reach.found(session), name, Role(role)))
+    return run_change(
+        session, options, lambda: _users(session).plan_create(*reach.found(session), name, Role(role), sink)
+    )
 
 
 @verb("delete", "hsmctl -c prod user delete bob --confirm d5e6f7")
@@ -110,11 +120,15 @@ def delete_user(session: Session, name: str, reach: AdminOptions, options: Chang
 
 @verb("change-password", "hsmctl -c prod user change-password alice")
 @click.argument("name")
+@_sink
 @through()
 @changes
-def change_password(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Set a user's password on every HSM. An approver must register again afterwards."""
-    return run_change(session, options, lambda: _users(session).plan_password(*reach.found(session), name))
+def change_password(session: Session, name: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
+    """Set a user's password on every HSM. An approver must register again afterwards.
+
+    If the context says where the user's password is kept, a new one is generated, and replaces the old one there.
+    """
+    return run_change(session, options, lambda: _users(session).plan_password(*reach.found(session), name, sink))
 
 
 @verb("unlock", "hsmctl -c prod user unlock alice")

@@ -96,7 +96,7 @@ class Operation:
     @property
     def confirmation(self) -> str:
         """The characters that an operator types to confirm resuming it."""
-        return self.target[-CONFIRMED_BY:]
+        return self.plan.confirmed_by or self.target[-CONFIRMED_BY:]
 
     @property
     def left(self) -> tuple[StepRecord, ...]:

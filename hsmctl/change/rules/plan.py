@@ -87,6 +87,8 @@ class Plan:
     """What the operator should know before starting."""
     cost: str = ""
     """Change of the cost in USD per hour, if the price is known."""
+    confirmed_by: str = ""
+    """A name that confirms it, instead of the end of the target's id; such a plan is always confirmed."""
     meanings: Mapping[str, str] = field(default_factory=dict)
     """What the names that its steps use meant when it was started, such as the address of `client web1`."""
 
@@ -117,8 +119,8 @@ class Plan:
 
     @property
     def confirmation(self) -> str:
-        """The characters that an operator types to confirm it: the end of the target's id."""
-        return self.target[-CONFIRMED_BY:]
+        """The characters that an operator types to confirm it: the end of the target's id, or a name."""
+        return self.confirmed_by or self.target[-CONFIRMED_BY:]
 
     @property
     def permissions(self) -> tuple[str, ...]:
@@ -134,7 +136,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
     """
     kept = {name: record[name] for name in ("title", "region", "account", "cluster_id")}
     # Plans in old journals do not have these fields.
-    later = {name: record[name] for name in ("noun", "subject", "cost") if name in record}
+    later = {name: record[name] for name in ("noun", "subject", "cost", "confirmed_by") if name in record}
     if not all(isinstance(text, str) for text in {**kept, **later, "cluster_id": kept["cluster_id"] or ""}.values()):
         raise ValueError("a field of the plan is no text")
     return Plan(

@@ -257,6 +257,7 @@ noun = Noun(
     list_clusters,
     show_cluster,
     later={
+        "up": "hsmctl.initialization.commands.up",
         **dict.fromkeys(
             ("create", "delete", "wait", "tag", "untag", "modify", "scale"), "hsmctl.cluster.commands.cluster_change"
         ),

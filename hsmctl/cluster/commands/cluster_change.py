@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import functools
+from collections.abc import Callable
+from dataclasses import replace
+
 import click
 
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -18,6 +22,52 @@ from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
 from hsmctl.cluster.safety_checks import Waivers
 
 _AWAITED = tuple(state.value for state in ClusterState)
+_CREATION = (
+    click.option(
+        "--subnet", "subnets", metavar="ID", multiple=True, help="Subnet; repeat it for each zone. All in one VPC."
+    ),
+    click.option("--type", "hsm_type", default=HSM_TYPE, show_default=True, help="HSM type."),
+    click.option(
+        "--mode",
+        type=click.Choice(MODES, case_sensitive=False),
+        help="Cannot be changed later. Default: fips, or the backup's mode.",
+    ),
+    click.option("--network-type", type=click.Choice(NETWORK_TYPES, case_sensitive=False), help="Default: ipv4."),
+    click.option(
+        "--retention", type=int, metavar="DAYS", help="Backup retention in days, 7 to 379. AWS's default is 90."
+    ),
+    click.option("--tag", "tags", metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated."),
+)
+
+
+def creation_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options of a new cluster; the command gets them as `new`."""
+
+    @functools.wraps(function)
+    def call(
+        session: Session,
+        *,
+        subnets: tuple[str, ...],
+        hsm_type: str,
+        mode: str | None,
+        network_type: str | None,
+        retention: int | None,
+        tags: tuple[str, ...],
+        **others: object,
+    ) -> int:
+        new = NewCluster(
+            subnets=subnets or tuple(session.connection.context.subnets.values()),
+            hsm_type=hsm_type,
+            mode=(mode or "").upper(),
+            network_type=(network_type or "").upper(),
+            retention_days=retention,
+            tags=parse_tags(tags),
+        )
+        return function(session, new=new, **others)
+
+    for option in reversed(_CREATION):
+        option(call)
+    return call
 
 
 @verb(
@@ -25,43 +75,13 @@ _AWAITED = tuple(state.value for state in ClusterState)
     "hsmctl cluster create --subnet subnet-0a1b2c3d --subnet subnet-1a2b3c4d --tag Name=orders --dry-run",
     "hsmctl cluster create --subnet subnet-0a1b2c3d --subnet subnet-1a2b3c4d --from-backup backup-q2w3e4r5t6y",
 )
-@click.option(
-    "--subnet", "subnets", metavar="ID", multiple=True, help="Subnet; repeat it for each zone. All in one VPC."
-)
-@click.option("--type", "hsm_type", default=HSM_TYPE, show_default=True, help="HSM type.")
-@click.option(
-    "--mode",
-    type=click.Choice(MODES, case_sensitive=False),
-    help="Cannot be changed later. Default: fips, or the backup's mode.",
-)
-@click.option("--network-type", type=click.Choice(NETWORK_TYPES, case_sensitive=False), help="Default: ipv4.")
-@click.option("--retention", type=int, metavar="DAYS", help="Backup retention in days, 7 to 379. AWS's default is 90.")
-@click.option("--tag", "tags", metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated.")
+@creation_options
 @click.option("--from-backup", "backup", metavar="ID|ARN", default="", help="Restore the cluster from this backup.")
 @override_options("--allow-single-az")
 @changes
-def create(
-    session: Session,
-    subnets: tuple[str, ...],
-    hsm_type: str,
-    mode: str | None,
-    network_type: str | None,
-    retention: int | None,
-    tags: tuple[str, ...],
-    backup: str,
-    waivers: Waivers,
-    options: ChangeOptions,
-) -> int:
+def create(session: Session, new: NewCluster, backup: str, waivers: Waivers, options: ChangeOptions) -> int:
     """Create a cluster without HSMs, new or from a backup. It costs nothing until you add an HSM."""
-    wanted = NewCluster(
-        subnets=subnets or tuple(session.connection.context.subnets.values()),
-        hsm_type=hsm_type,
-        mode=(mode or "").upper(),
-        network_type=(network_type or "").upper(),
-        retention_days=retention,
-        tags=parse_tags(tags),
-        backup=backup,
-    )
+    wanted = replace(new, backup=backup)
     return run_change(session, options, lambda: session.connection.use(Clusters).plan_create(wanted, waivers))
 
 

@@ -76,6 +76,10 @@ class CertificateChecker:
             expires=min(_ends(x509.load_pem_x509_certificates(certificate.encode()))),
         )
 
+    def check_anchor(self, anchor: str, moment: datetime) -> None:
+        """Raise Conflict if CloudHSM would refuse this CA as trust anchor."""
+        check_anchor(anchor, moment)
+
     def check_signed(self, csr: str, signed: str, anchor: str, moment: datetime) -> tuple[str, ...]:
         """Check that the certificate has the CSR's key, that the anchor issued it, and CloudHSM's rules for both.
 
@@ -104,6 +108,35 @@ class CertificateChecker:
             f"the chain ends in a self-signed root and is valid until {min(_ends((certificate, *chain))):%Y-%m-%d}",
             *((kms,) if len(anchor) > KMS_LIMIT else ()),
         )
+
+
+def in_issuing_order(certificates: str) -> str:
+    """A CA's chain as CloudHSM takes it, from the CA that signs up to the root; any other text is unchanged."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    try:
+        given = list(dict.fromkeys(x509.load_pem_x509_certificates(certificates.encode())))
+    except ValueError:
+        return certificates
+    chain, left = list[x509.Certificate](), given
+    while left:
+        issuers = [each for each in left if any(other != each and _issued(other, each) for other in left)]
+        lowest = [each for each in left if each not in issuers]
+        if len(lowest) != 1:
+            return certificates
+        chain, left = [*chain, *lowest], issuers
+    return certificates if chain == given else "".join(each.public_bytes(Encoding.PEM).decode() for each in chain)
+
+
+def _issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    from cryptography.exceptions import InvalidSignature
+
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
 
 
 def check_anchor(anchor: str, moment: datetime) -> x509.Certificate:
@@ -149,14 +182,10 @@ def _chain(anchor: str) -> list[x509.Certificate]:
 
 def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
     """Refuse a chain with a wrong issuer, an expired certificate or a signature that is not SHA-2."""
-    from cryptography.exceptions import InvalidSignature
-
     for issued, issuer in (*pairwise(chain), (chain[-1], chain[-1])):
-        try:
-            issued.verify_directly_issued_by(issuer)
-        except (ValueError, TypeError, InvalidSignature) as error:
+        if not _issued(issued, issuer):
             by = "itself" if issued is issuer else _name(issuer)
-            raise _refused(f"{_name(issued)} is not issued by {by}") from error
+            raise _refused(f"{_name(issued)} is not issued by {by}")
     for certificate in chain:
         if not certificate.not_valid_before_utc <= moment <= certificate.not_valid_after_utc:
             raise _refused(f"{_name(certificate)} is not valid today")

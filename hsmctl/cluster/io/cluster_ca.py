@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.pem import read_certificates
+from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.connection import Connection
 
 
@@ -49,7 +50,7 @@ class CustomerCas:
                 "give --ca FILE, or set customer_ca in the context",
             )
         try:
-            return read_certificates(place)
+            return in_issuing_order(read_certificates(place))
         except OSError as error:
             raise Conflict(f"customer CA {place}", str(error), "check --ca, or customer_ca in the context") from error
 
@@ -61,7 +62,7 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
         Conflict: the text is not a certificate, or did not issue the cluster's; the error gives the hint.
     """
     try:
-        issuer = x509.load_pem_x509_certificates(certificate.encode())[0]
+        issuer = x509.load_pem_x509_certificates(in_issuing_order(certificate).encode())[0]
         if issued := cluster.certificates.cluster:
             x509.load_pem_x509_certificate(issued.encode()).verify_directly_issued_by(issuer)
     except (ValueError, IndexError, TypeError, InvalidSignature) as error:

@@ -279,7 +279,7 @@ _CLI_MESSAGES = (
         "Could not read configuration-referenced file",
         UsageError,
         "the configuration names a file that is missing or not readable",
-        "hsmctl client check names the file; remove its member from the configuration, an empty value also fails",
+        "hsmctl client check names the file; hsmctl client fix HOST installs a missing customer CA",
         "measured",
     ),
     KnownMessage(

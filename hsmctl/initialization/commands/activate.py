@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from hsmctl.access.passwords import SINK_HELP
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
@@ -23,7 +24,7 @@ from hsmctl.initialization.activation import Activations
     "first",
     metavar="WHERE",
     default="",
-    help="Where to save the admin's new password: file:PATH or keyring:SERVICE/USER.",
+    help=f"Where to save the admin's new password: {SINK_HELP}. Default: as the context says.",
 )
 @click.option("--second-sink", "second", metavar="WHERE", default="", help="Where to save the second admin's password.")
 @click.option(

@@ -32,13 +32,16 @@ from hsmctl.token.rules.key_name import KeyName
 FILE = click.Path(path_type=Path, dir_okay=False)
 
 
-def authority_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options that choose the CA; the command gets the choice as `authority`."""
+def authority_options(function: Callable[..., int], *, partly: bool = False) -> Callable[..., int]:
+    """Add the options that choose the CA; the command gets the choice as `authority`.
+
+    With `partly` no CA need be chosen, and an offline CA need not have signed yet.
+    """
 
     @functools.wraps(function)
     def call(session: Session, *values: object, **others: object) -> int:
         typed = {name: others.pop(name) for name in _CA_OPTIONS}
-        return function(session, *values, authority=_named_authority(session, typed), **others)
+        return function(session, *values, authority=_named_authority(session, typed, partly=partly), **others)
 
     for option in reversed(_CA_DECLARED):
         option(call)
@@ -83,7 +86,7 @@ _CA_OPTIONS = (
 )
 
 
-def _named_authority(session: Session, typed: Mapping[str, object]) -> dict[str, str]:
+def _named_authority(session: Session, typed: Mapping[str, object], *, partly: bool) -> dict[str, str]:
     """The chosen CA in the form that plans store; the default in the lab is the lab's own CA.
 
     Raises:
@@ -106,8 +109,12 @@ def _named_authority(session: Session, typed: Mapping[str, object]) -> dict[str,
         return {"ca": "new", "key": key, "certificate": f"{key}.crt", "name": told["ca_name"], **extra}
     if "signed_cert" in told and "trust_anchor" in told:
         return {"ca": "offline", "signed": told["signed_cert"], "anchor": told["trust_anchor"]}
+    if partly and not chosen and "trust_anchor" in told:
+        return {"ca": "offline", "anchor": told["trust_anchor"]}
     if not chosen and session.connection.context.kind is ContextKind.LAB:
         return {"ca": "context"}
+    if partly and not chosen:
+        return {}
     raise UsageError(
         "no CA given", "the CSR needs a CA that signs it", "--ca-key FILE --ca-cert FILE, or --ca-token NAME"
     )
@@ -168,7 +175,7 @@ class CsrRow:
     """SHA-256 of the request as DER, to compare by telephone."""
 
 
-def _identity_options(function: Callable[..., int]) -> Callable[..., int]:
+def identity_options(function: Callable[..., int]) -> Callable[..., int]:
     """Add the options that say how the hardware is verified; the command gets them as `identity`."""
 
     @functools.wraps(function)
@@ -210,7 +217,7 @@ def _identity_options(function: Callable[..., int]) -> Callable[..., int]:
     "hsmctl --lab cluster init run cluster-a2b3c4d5e6f --dry-run",
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@_identity_options
+@identity_options
 @authority_options
 @changes
 def run(
@@ -249,7 +256,7 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
     'hsmctl cluster init verify --skip-identity "roots not at hand, test cluster"',
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@_identity_options
+@identity_options
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
     """Verify that the first HSM is genuine hardware. Possible only before `submit`."""

@@ -15,7 +15,7 @@ class CliActivation(Service):
 
     def activate(self, cluster: Cluster, password: Secret) -> None:
         """Set the password of the first admin, `admin` (cloudhsm-cli `cluster activate`)."""
-        with self.connection.consoles.open(self._host, cluster.cluster_id) as console:
+        with self.connection.consoles.open(self.host, cluster.cluster_id) as console:
             console.activate(password)
 
     def activated(self, cluster: Cluster) -> bool:
@@ -25,23 +25,23 @@ class CliActivation(Service):
     def login(self, cluster: Cluster, admin: str, password: Secret) -> None:
         """Log the admin in and out once to test its password."""
         login = Login(admin, password)
-        with self.connection.consoles.open(self._host, cluster.cluster_id) as console, console.login(login, Role.ADMIN):
+        with self.connection.consoles.open(self.host, cluster.cluster_id) as console, console.login(login, Role.ADMIN):
             return
 
     def create_admin(self, cluster: Cluster, admin: str, password: Secret, name: str, new: Secret) -> None:
         """Log in as `admin` and create another admin, `name`, with the password `new`."""
         login = Login(admin, password)
-        opened = self.connection.consoles.open(self._host, cluster.cluster_id)
+        opened = self.connection.consoles.open(self.host, cluster.cluster_id)
         with opened as console, console.login(login, Role.ADMIN) as session:
             session.create_user(name, Role.ADMIN, new)
 
     def admins(self, cluster: Cluster) -> tuple[str, ...]:
         """The names of all admins; needs no login."""
-        with self.connection.consoles.open(self._host, cluster.cluster_id) as console:
+        with self.connection.consoles.open(self.host, cluster.cluster_id) as console:
             return tuple(user.name for user in console.users() if user.role == Role.ADMIN)
 
     @property
-    def _host(self) -> str:
+    def host(self) -> str:
         """The client host.
 
         Raises:

@@ -14,6 +14,7 @@ from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.text_file import read_bytes
+from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
 from hsmctl.connection import Connection, Service
 from hsmctl.initialization.authority import Authority
@@ -92,10 +93,29 @@ class NamedAuthorities(Service):
                 return _OfflineAuthority(named)
         raise UsageError("no CA given", "the CSR needs a CA that signs it", _HINT)
 
+    def check_usable(self, named: Named) -> None:
+        """Find out, without signing, whether a CA in files can sign later.
+
+        Raises:
+            Denied: as `open`, or the passphrase is wrong.
+            Conflict: the key is not that of the certificate.
+            UsageError: there is no passphrase.
+        """
+        from hsmctl.cluster.io.ca_signing import matching_key
+
+        if named.get("ca") not in _SOFTWARE:
+            return
+        self._check_software(named)
+        if named["ca"] == "new":
+            self._passphrase(named)
+        else:
+            key = _read(named["key"], _all_blocks).encode()
+            matching_key(_read(named["certificate"], _chain).encode(), key, self._passphrase(named))
+
     def known_certificate(self, named: Named) -> str | None:
         """The CA's certificate or chain, PEM, if it can be read without a login; else None."""
         path = named.get("anchor") if named.get("ca") == "offline" else named.get("certificate")
-        return _read(path) if path and named.get("ca") != "new" else None
+        return _read(path, _chain) if path and named.get("ca") != "new" else None
 
     def words(self, named: Named) -> str:
         """A description of the CA, such as `software CA /media/ca/ca.key`."""
@@ -110,7 +130,7 @@ class NamedAuthorities(Service):
 
     def _on_token(self, named: Named) -> Authority:
         """A CA whose key is on a token; without a certificate file, the token holds the certificate too."""
-        anchor = _read(named["certificate"]) if "certificate" in named else ""
+        anchor = _read(named["certificate"], _chain) if "certificate" in named else ""
         return TokenAuthority(
             certificates=self.use(KeyCertificates),
             journal=self.journal,
@@ -141,7 +161,7 @@ class _FileAuthority:
 
     def certificate(self) -> str:
         """The CA's certificate, or its chain up to the root, PEM."""
-        return _read(self._named["certificate"])
+        return _read(self._named["certificate"], _chain)
 
     def sign(self, csr: str) -> str:
         """The certificate for a CSR, PEM."""
@@ -159,11 +179,15 @@ class _OfflineAuthority:
 
     def certificate(self) -> str:
         """The trust anchor, PEM."""
-        return _read(self._named["anchor"])
+        return _read(self._named["anchor"], _chain)
 
     def sign(self, csr: str) -> str:  # noqa: ARG002 - already signed; the caller compares it with the CSR
         """The signed certificate, PEM."""
         return _read(self._named["signed"])
+
+
+def _chain(path: Path) -> str:
+    return in_issuing_order(read_certificates(path))
 
 
 def _all_blocks(path: Path) -> str:

@@ -26,6 +26,11 @@ class HardwareVerifier:
         self._manufacturer_root = manufacturer_root
         self._clock = clock
 
+    def check_roots(self) -> None:
+        """Raise UsageError if a file with root certificates cannot be read."""
+        for path in (self._aws_root, self._manufacturer_root):
+            _read(path)
+
     def verify(self, certificates: Certificates) -> tuple[str, ...]:
         """Verify both certificate chains and that the CSR's key is the HSM's; returns one sentence for each check.
 

@@ -17,7 +17,9 @@ from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import KeyStores
 
 _ask_password = click.option(
-    "--ask-password", is_flag=True, help="Ask for the current password of kmsuser; no admin logs in."
+    "--ask-password",
+    is_flag=True,
+    help="Use the current password of kmsuser, typed or from the context; no admin logs in.",
 )
 
 
@@ -33,7 +35,7 @@ def create(
 ) -> int:
     """Create a key store on a cluster, with its user kmsuser.
 
-    An admin sets a random password for kmsuser. Only KMS gets it; it is never shown or stored.
+    An admin sets a random password for kmsuser. Only KMS gets it, unless the context says where it is kept.
     """
 
     def plan() -> Plan:

@@ -24,6 +24,9 @@ class WordCertificates:
             expires=datetime(2036, 1, 1, tzinfo=UTC),
         )
 
+    def check_anchor(self, anchor: str, moment: datetime) -> None:
+        pass
+
     def check_signed(self, csr: str, signed: str, anchor: str, moment: datetime) -> tuple[str, ...]:
         return ("the signed certificate has the CSR's key",)
 

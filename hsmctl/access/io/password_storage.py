@@ -4,14 +4,54 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Protocol
 
 from hsmctl.base.errors import Conflict, Denied, UsageError, explained
 from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
-from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, read_secret
 from hsmctl.change.rules.uses import absolute
-from hsmctl.initialization.authority import PasswordStorage
+
+
+class PasswordStorage(Protocol):
+    """A place that stores a new password, such as a file, a keyring or a secret in AWS."""
+
+    @property
+    def says(self) -> str:
+        """The place, such as `file /media/a/admin.txt`."""
+        ...
+
+    @property
+    def word(self) -> str:
+        """The text that names the place in a plan; two texts for one place are equal."""
+        ...
+
+    def check_free(self) -> None:
+        """Raise Conflict if the place already holds something."""
+        ...
+
+    def put(self, secret: Secret) -> None:
+        """Store the secret durably.
+
+        Raises:
+            Conflict: the place already holds something; it is never overwritten.
+            Denied: the place is not private or not writable.
+        """
+        ...
+
+    def read(self) -> Secret | None:
+        """The stored secret, or None if the place is empty."""
+        ...
+
+    def pending(self) -> PasswordStorage:
+        """Where the user's next password is kept until it is set on the HSMs."""
+        ...
+
+    def promote(self) -> None:
+        """Replace the password by the pending one, if there is one."""
+        ...
 
 
 def password_storage(word: str) -> PasswordStorage:
@@ -29,8 +69,8 @@ def password_storage(word: str) -> PasswordStorage:
         return PasswordKeyring(service, user)
     raise UsageError(
         f"cannot save a password in {word}",
-        "it is neither a file nor a keyring",
-        "file:/media/a/admin or keyring:SERVICE/USER",
+        "it is neither a file, a keyring, a secret nor a parameter",
+        "file:/media/a/admin, keyring:SERVICE/USER, secretsmanager:NAME or ssm:NAME",
     )
 
 
@@ -75,6 +115,15 @@ class PasswordFile:
                 return None
         return read_secret(Source(SourceKind.FILE, (str(self._path),)), _nobody)
 
+    def pending(self) -> PasswordFile:
+        """The file beside this one for the next password."""
+        return PasswordFile(Path(f"{self._path}{PENDING_SUFFIX}"))
+
+    def promote(self) -> None:
+        """Replace the file by the pending one, if there is one."""
+        with explained(self._path, "written"), suppress(FileNotFoundError):
+            Path(f"{self._path}{PENDING_SUFFIX}").replace(self._path)
+
     def _is_empty(self) -> bool:
         with suppress(OSError):
             found = self._path.lstat()
@@ -112,11 +161,30 @@ class PasswordKeyring:
             Denied: the keyring is not encrypted, or refuses.
         """
         import keyring
-        from keyring.errors import KeyringError
 
         self.check_free()
-        try:
+        with self._unlocked():
             keyring.set_password(self._service, self._user, secret.reveal())
+
+    def pending(self) -> PasswordKeyring:
+        """The entry beside this one for the next password."""
+        return PasswordKeyring(self._service, self._user + PENDING_SUFFIX)
+
+    def promote(self) -> None:
+        """Replace the entry by the pending one, if there is one."""
+        import keyring
+
+        if (password := self.pending().read()) is not None:
+            with self._unlocked():
+                keyring.set_password(self._service, self._user, password.reveal())
+                keyring.delete_password(self._service, self._user + PENDING_SUFFIX)
+
+    @contextmanager
+    def _unlocked(self) -> Iterator[None]:
+        from keyring.errors import KeyringError
+
+        try:
+            yield
         except KeyringError as error:
             raise Denied(self.says, str(error), "unlock the keyring") from error
 

@@ -1,0 +1,138 @@
+"""Where the passwords of a cluster's users are kept, and new passwords, which are saved before they are set."""
+
+from __future__ import annotations
+
+import secrets
+import string
+from datetime import timedelta
+
+from hsmctl.access.io.password_storage import PasswordStorage, password_storage
+from hsmctl.aws.secrets import AwsPassword
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.polling import Wait, until
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
+from hsmctl.change.rules.uses import Uses
+from hsmctl.connection import Service
+from hsmctl.host.rules.user import check_password
+
+PASSWORD_LENGTH = 24
+"""CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""
+
+FROM_CONTEXT = "context"
+"""The place of a password that the context reads from where nothing can be saved, such as a command."""
+
+SINK_HELP = "file:PATH, keyring:SERVICE/USER, secretsmanager:NAME or ssm:NAME"
+
+_VISIBLE_WITHIN = timedelta(minutes=2)
+"""Secrets Manager and Parameter Store can take a moment to show what was stored."""
+
+
+class Passwords(Service):
+    """Reads and saves passwords. A place is a text such as `file:/media/a/admin`, which plans store."""
+
+    def place(self, user: str, sink: str = "") -> str:
+        """The place that was typed, else the context's for this user; empty if the password is typed at a prompt."""
+        return self.storage(sink, user).word if sink else self.place_of(self.context.password_source(user), user)
+
+    def place_of(self, source: Source | None, user: str) -> str:
+        """The place of a source of the context."""
+        if source is None or source.kind is SourceKind.PROMPT:
+            return ""
+        if source.kind in (SourceKind.FD, SourceKind.COMMAND) or (
+            source.kind is SourceKind.KEYRING and "/" in source.where[0]
+        ):
+            return FROM_CONTEXT
+        return self.storage(f"{source.kind}:{'/'.join(source.where)}", user).word
+
+    def storage(self, place: str, user: str) -> PasswordStorage:
+        """The storage of a place.
+
+        Raises:
+            UsageError: no password can be saved there.
+        """
+        source = aws_source(place)
+        return AwsPassword(self.aws, source, user) if source else password_storage(place)
+
+    def says(self, place: str, user: str) -> str:
+        """The place, for plans and messages."""
+        return "the source that the context names" if place == FROM_CONTEXT else self.storage(place, user).says
+
+    def has(self, place: str, user: str) -> bool:
+        """Whether the place holds a password."""
+        return place == FROM_CONTEXT or self.storage(place, user).read() is not None
+
+    def saved(self, place: str, user: str) -> Secret:
+        """The password in a place.
+
+        Raises:
+            Conflict: the place is empty.
+        """
+        if place == FROM_CONTEXT:
+            own = self.context.password if user == self.context.user.lower() else None
+            source = self.context.password_source(user) or own or Source(SourceKind.PROMPT)
+            return self.connection.secret(source, Prompt(PromptKind.PASSWORD, user))
+        storage = self.storage(place, user)
+        if (password := storage.read()) is None:
+            raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
+        return password
+
+    def provided(self, place: str, user: str) -> Wait[Secret]:
+        """The password to set: the one in the place, else a new one that is saved there; typed without a place.
+
+        Raises:
+            UsageError: CloudHSM does not accept it, or the two typed ones differ.
+        """
+        if not place:
+            return self._typed(user)
+        if place == FROM_CONTEXT:
+            password = self.saved(place, user)
+        else:
+            password = yield from self.filled(self.storage(place, user))
+        check_password(password.reveal())
+        return password
+
+    def filled(self, storage: PasswordStorage) -> Wait[Secret]:
+        """The password in a storage, into which a new one is saved if it is empty."""
+        return storage.read() or (yield from self.save(storage, new_password()))
+
+    def save(self, storage: PasswordStorage, password: Secret) -> Wait[Secret]:
+        """Save a password and read it back.
+
+        Raises:
+            Conflict: the storage holds another one.
+        """
+        yield f"writing {storage.says}"
+        storage.put(password)
+        found = yield from until(
+            storage.read,
+            lambda found: found is not None,
+            lambda _: f"{storage.says} does not show the password yet",
+            clock=self.clock,
+            every=min(1.0, self.connection.poll_interval),
+            limit=_VISIBLE_WITHIN,
+        )
+        if found != password:
+            raise Conflict(storage.says, "somebody else has saved another password there", "find out who")
+        return password
+
+    def _typed(self, user: str) -> Secret:
+        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user))
+        check_password(password.reveal())
+        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True)) != password:
+            raise UsageError(f"the new password of {user}", "the two entries differ", "try again")
+        return password
+
+
+def new_password() -> Secret:
+    """A random password of letters and digits."""
+    alphabet = string.ascii_letters + string.digits
+    return Secret("".join(secrets.choice(alphabet) for _ in range(PASSWORD_LENGTH)))
+
+
+def place_uses(*places: str) -> Uses:
+    """The files and keyring entries among these places."""
+    parts = [place.partition(":") for place in places]
+    return Uses(
+        files=tuple(where for kind, _, where in parts if kind == "file"),
+        keyring=tuple(where for kind, _, where in parts if kind == "keyring"),
+    )

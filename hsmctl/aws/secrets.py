@@ -1,0 +1,181 @@
+"""Passwords in AWS Secrets Manager and in the Parameter Store of AWS Systems Manager."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from hsmctl.aws.errors import translated
+from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
+
+if TYPE_CHECKING:
+    from hsmctl.aws.session import Aws
+
+CURRENT, PENDING = "AWSCURRENT", "AWSPENDING"
+
+_MISSING = ("ResourceNotFoundException", "ParameterNotFound")
+_EXISTS = ("ResourceExistsException", "ParameterAlreadyExists")
+_REFUSED = ("InvalidRequestException", "InvalidParameterException", "ValidationException", "LimitExceededException")
+_KEY = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
+
+
+class AwsPassword:
+    """One user's password in a secret or a parameter, which is named by its name or ARN."""
+
+    def __init__(self, aws: Aws, source: Source, user: str, *, pending: bool = False) -> None:
+        """With `pending` it is the user's next password; `user` is empty for a token without users."""
+        self._aws, self._source, self._user, self._pending = aws, source, user, pending
+        self._is_parameter = source.kind is SourceKind.PARAMETER
+        self._name = source.where[0] + (PENDING_SUFFIX if pending and self._is_parameter else "")
+
+    @property
+    def says(self) -> str:
+        """The place, for messages."""
+        if self._is_parameter:
+            return f"parameter {self._name}"
+        return f"secret {self._name}" + (f" ({PENDING})" if self._pending else "")
+
+    @property
+    def word(self) -> str:
+        """The text that names this place."""
+        return f"{self._source.kind}:{self._name}"
+
+    def required(self) -> Secret:
+        """The password.
+
+        Raises:
+            UsageError: there is none, or as for `read`.
+        """
+        if (password := self.read()) is None:
+            why = f"it does not exist in {self._region}, or has no value"
+            raise UsageError(self.says, why, "correct its name in the context; for another region give its ARN")
+        return password
+
+    def read(self) -> Secret | None:
+        """The password; None if the place does not exist or has no value.
+
+        Raises:
+            UsageError: it holds no password, or that of another user.
+            Denied: IAM or KMS refused.
+        """
+        if self._is_parameter:
+            found = self._call("GetParameter", Name=self._name, WithDecryption=True)
+            return found and password_in(found["Parameter"]["Value"], self._user, self.says)
+        found = self._version()
+        return found and password_in(found.get("SecretString", ""), self._user, self.says)
+
+    def check_free(self) -> None:
+        """Refuse a place that has a value."""
+        if self.read() is not None:
+            raise Conflict(self.says, "it has a value and is not overwritten", "choose another name")
+
+    def put(self, secret: Secret) -> None:
+        """Store the password with the user's name, as AWS's samples do; a secret without a value is filled.
+
+        Raises:
+            Conflict: the place has a value.
+            Denied: IAM or KMS refused.
+        """
+        self.check_free()
+        value = self._document(secret)
+        if self._is_parameter:
+            self._call("PutParameter", Name=self._name, Value=value, Type="SecureString")
+        elif self._pending:
+            self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[PENDING])
+        elif self._name.startswith("arn:") or not self._call("CreateSecret", Name=self._name, SecretString=value):
+            self.check_free()
+            if not self._call("PutSecretValue", SecretId=self._name, SecretString=value):
+                raise Conflict(self.says, "it does not exist", "create it first, or give its name instead of an ARN")
+
+    def pending(self) -> AwsPassword:
+        """Where the user's next password is kept until it is set."""
+        return AwsPassword(self._aws, self._source, self._user, pending=True)
+
+    def promote(self) -> None:
+        """Make the pending password the current one, if there is one. AWS keeps the old one as an earlier version."""
+        pending = self.pending()
+        if not self._is_parameter:
+            if new := pending._version():
+                old = self._version()
+                moved = {
+                    "MoveToVersionId": new["VersionId"],
+                    **({"RemoveFromVersionId": old["VersionId"]} if old else {}),
+                }
+                if not old or old["VersionId"] != new["VersionId"]:
+                    self._call("UpdateSecretVersionStage", SecretId=self._name, VersionStage=CURRENT, **moved)
+                done = {"VersionStage": PENDING, "RemoveFromVersionId": new["VersionId"]}
+                self._call("UpdateSecretVersionStage", SecretId=self._name, **done)
+        elif (password := pending.read()) is not None:
+            value = self._document(password)
+            self._call("PutParameter", Name=self._name, Value=value, Type="SecureString", Overwrite=True)
+            self._call("DeleteParameter", Name=pending._name)
+
+    def _document(self, password: Secret) -> str:
+        """The value to store; a pending password has the shape of the current one, which applications read."""
+        if self._is_parameter:
+            found = self._call("GetParameter", Name=self._source.where[0], WithDecryption=True)
+            old = found["Parameter"]["Value"] if found else ""
+        else:
+            old = (self._call("GetSecretValue", SecretId=self._name) or {}).get("SecretString", "")
+        if not old or (members := _members(old)) is not None:
+            others = members if old else {"username": self._user}
+            return json.dumps({**(others or {}), "password": password.reveal()})
+        return "".join((*old.rpartition(":")[:2], password.reveal()))
+
+    def _version(self) -> Any:  # noqa: ANN401 - boto3's answer
+        return self._call("GetSecretValue", SecretId=self._name, VersionStage=PENDING if self._pending else CURRENT)
+
+    @property
+    def _region(self) -> str:
+        parts = self._name.split(":")
+        return parts[3] if parts[0] == "arn" and len(parts) > 5 else self._aws.plane.region
+
+    def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer
+        """AWS's answer; None if what is read does not exist, or what is created does."""
+        from botocore import xform_name
+        from botocore.exceptions import ClientError
+
+        service = str(self._source.kind)
+        with translated(f"{service}:{operation}"):
+            try:
+                return getattr(self._aws.client(service, self._region), xform_name(operation))(**request)
+            except ClientError as error:
+                code, why = error.response["Error"]["Code"], error.response["Error"].get("Message", "").rstrip(".")
+                if code in (*_MISSING, *_EXISTS):
+                    return None
+                if code in _KEY:
+                    raise Denied(self.says, why, "allow kms:Decrypt and kms:GenerateDataKey on its KMS key") from error
+                if code in _REFUSED:
+                    raise Conflict(self.says, why, "check its name, and that it is not being deleted") from error
+                raise
+
+
+def password_in(value: str, user: str, what: str) -> Secret:
+    """The password in the shapes of AWS's samples: JSON with `password`, `user:password`, or the password alone.
+
+    Raises:
+        UsageError: there is none, or it is that of another user, whose attempts it must not use up.
+    """
+    owner, password = user, value.rstrip("\r\n")
+    if (members := _members(value)) is not None:
+        owner, password = members.get("username", user), members.get("password", "")
+    elif user and ":" in password:
+        owner, _, password = password.partition(":")
+    if not password or not isinstance(password, str):
+        raise UsageError(
+            what, "it holds no password", 'store {"username": "…", "password": "…"}, or the password alone'
+        )
+    # The other name is not shown, because it can be the start of a password.
+    if user and str(owner).lower() != user.lower():
+        raise UsageError(what, f"it names another user than {user}, so it was not used", "correct it, or the context")
+    return Secret(password)
+
+
+def _members(value: str) -> dict[str, Any] | None:
+    """The members of a JSON object; None for any other text."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(found := json.loads(value), dict):
+            return found
+    return None

@@ -1,0 +1,80 @@
+"""Opens the security group of a cluster to its clients."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from ipaddress import ip_network
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.errors import translated
+from hsmctl.base.errors import UsageError
+from hsmctl.connection import Service
+from hsmctl.host.rules.probe import PORTS
+
+
+class AwsClusterGroups(Service):
+    """The security groups of clusters. A peer is a prefix or a security group. Methods raise Denied and Unreachable."""
+
+    def addresses(self, region: str, source: str) -> tuple[str, ...]:
+        """The private addresses of an instance or interface; empty if it is not in this region."""
+        name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
+        chosen = [{"Name": name, "Values": [source]}]
+        with translated("ec2:DescribeNetworkInterfaces"):
+            rows = self.aws.client("ec2", region).describe_network_interfaces(Filters=chosen)["NetworkInterfaces"]
+        return tuple(row["PrivateIpAddress"] for row in rows if "PrivateIpAddress" in row)
+
+    def prefixes(self, source: str, region: str) -> tuple[str, ...]:
+        """The prefixes of a client's source: an instance, an interface, an address or a prefix."""
+        found = self.addresses(region, source) if source.startswith(("i-", "eni-")) else (source,)
+        return tuple(map(_peer, found))
+
+    def not_admitted(self, cluster: Cluster, peers: Sequence[str]) -> tuple[str, ...]:
+        """Those of the peers for which the cluster's group has no rule yet.
+
+        Raises:
+            UsageError: one is no peer, or is the whole internet.
+        """
+        wanted, known = dict.fromkeys(map(_peer, peers)), set[str]()
+        if cluster.security_group:
+            with translated("ec2:DescribeSecurityGroups"):
+                found = self.aws.client("ec2", cluster.region).describe_security_groups(
+                    GroupIds=[cluster.security_group]
+                )
+            for rule in (rule for group in found["SecurityGroups"] for rule in group.get("IpPermissions", ())):
+                if (rule.get("FromPort"), rule.get("ToPort")) == (min(PORTS), max(PORTS)):
+                    known |= {each[key] for kind, key in _KINDS for each in rule.get(kind, ())}
+        return tuple(peer for peer in wanted if peer not in known)
+
+    def admit(self, cluster: Cluster, peers: Sequence[str]) -> None:
+        """Allow peers to reach the cluster's HSMs. It can be repeated."""
+        ec2 = self.aws.client("ec2", cluster.region)
+        with translated("ec2:AuthorizeSecurityGroupIngress"):
+            try:
+                ec2.authorize_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[_rule(peers)])
+            except ec2.exceptions.ClientError as error:
+                if error.response["Error"]["Code"] != "InvalidPermission.Duplicate":
+                    raise
+
+
+_KINDS = (("UserIdGroupPairs", "GroupId"), ("IpRanges", "CidrIp"), ("Ipv6Ranges", "CidrIpv6"))
+"""How a rule lists security groups, IPv4 prefixes and IPv6 prefixes."""
+
+
+def _peer(text: str) -> str:
+    if re.fullmatch("sg-[0-9a-f]+", text):
+        return text
+    fix = "give the security group of the client hosts, or their prefix: --admit sg-0a1b2c3d"
+    try:
+        network = ip_network(text)
+    except ValueError as error:
+        raise UsageError(text, "it is neither a security group nor a prefix", fix) from error
+    if not network.prefixlen:
+        raise UsageError(text, "anyone who reaches an HSM can zeroize it", fix)
+    return str(network)
+
+
+def _rule(peers: Sequence[str]) -> dict[str, object]:
+    kinds = {peer: _KINDS[("/" in peer) + (":" in peer)] for peer in peers}
+    listed = {kind: [{key: peer} for peer in peers if kinds[peer] == (kind, key)] for kind, key in kinds.values()}
+    return {"IpProtocol": "tcp", "FromPort": min(PORTS), "ToPort": max(PORTS), **listed}

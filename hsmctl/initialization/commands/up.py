@@ -1,0 +1,168 @@
+"""`cluster up`: from nothing, or from an unfinished cluster, to one that applications can use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+
+import click
+
+from hsmctl.access.passwords import SINK_HELP
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.change.operations import check_preconditions
+from hsmctl.change.rules.event import Event
+from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.uses import absolute
+from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, override_options, run_change, run_with_progress
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+from hsmctl.cluster.commands.cluster_change import creation_options
+from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.safety_checks import Waivers
+from hsmctl.initialization.cluster_up import SWITCH_CLIENT, ClusterUp, UpRequest, asks_the_same, may_be_replaced
+from hsmctl.initialization.commands.init import authority_options, identity_options
+from hsmctl.initialization.rules.up_steps import NOUN
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UpResult:
+    """The cluster after `cluster up`."""
+
+    name: str
+    cluster_id: str
+    state: str
+    hsms: int
+    """The number of ACTIVE HSMs."""
+    zones: int
+    operation_id: str | None
+    """Null if nothing was to be done."""
+    sync_check: str | None
+    """The verdict of the last step; null if it did not run."""
+    csr_file: str | None
+    """The CSR that an offline CA must sign before the cluster can be finished."""
+
+
+@verb(
+    "up",
+    "hsmctl --lab cluster up orders --hsms 3 --confirm orders",
+    "hsmctl cluster up orders --ca-key ca.key --ca-cert ca.crt --sink secretsmanager:hsm/admin --dry-run",
+    "hsmctl cluster up cluster-a2b3c4d5e6f --trust-anchor root.pem",
+)
+@click.argument("name")
+@click.option("--hsms", type=click.IntRange(1, 32), default=2, show_default=True, help="Number of HSMs.")
+@creation_options
+@click.option(
+    "--admit",
+    "peers",
+    metavar="GROUP|PREFIX",
+    multiple=True,
+    help="Security group or prefix to allow in the cluster's group. Default for a new cluster: the client's source.",
+)
+@click.option(
+    "--sink",
+    metavar="WHERE",
+    default="",
+    help=f"Where the admin's password is kept: {SINK_HELP}. Default: as the context says.",
+)
+@click.option("--second-sink", metavar="WHERE", default="", help="Where the password of a second admin is kept.")
+@click.option("--second-admin", metavar="NAME", default="admin2", show_default=True, help="Name of the second admin.")
+@identity_options
+@partial(authority_options, partly=True)
+@click.option("--csr-out", metavar="FILE", default="", help="File for the CSR of an offline CA. Default: NAME.csr.")
+@click.option(
+    SWITCH_CLIENT, metavar="REASON", default="", help="Allow a client host that is configured for other HSMs."
+)
+@override_options("--allow-single-az")
+@changes
+def up(
+    session: Session,
+    name: str,
+    hsms: int,
+    new: NewCluster,
+    peers: tuple[str, ...],
+    identity: dict[str, str],
+    authority: dict[str, str],
+    waivers: Waivers,
+    options: ChangeOptions,
+    **texts: str,
+) -> int:
+    """Create a cluster that applications can use, or finish one. Only what is missing is done.
+
+    One plan creates the cluster and its first HSM, verifies the hardware, signs the CSR, sets up the context's first
+    client host, initializes and activates the cluster, creates the context's crypto user, adds the other HSMs and
+    checks that they are in sync. NAME is the cluster's tag Name, or its id, and confirms the plan.
+
+    After an interruption, run the same command again. With only --trust-anchor it writes the CSR and stops with exit
+    code 6; add --signed-cert when the offline CA has signed it.
+    """
+    if not name.strip() or not name.isprintable() or len(name) > 255:
+        raise UsageError("the cluster's name", "it has 1 to 255 printable characters", "hsmctl cluster up orders")
+    texts["csr_out"] = absolute(texts["csr_out"] or f"{name}.csr") if authority.get("ca") == "offline" else ""
+    request = UpRequest(
+        name=name, hsms=hsms, new=new, peers=peers, identity=identity, authority=authority, waivers=waivers, **texts
+    )
+    begin(session, options)
+    connection, runs_here = session.connection, not options.dry_run and session.hand_over is None
+    service, operations = connection.use(ClusterUp), connection.operations
+    if runs_here and (earlier := service.interrupted(name)):
+        if asks_the_same(earlier, request):
+            session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
+            confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
+            events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
+            return _finish(session, earlier.plan, events)
+        if may_be_replaced(earlier):
+            operations.abandon(earlier.operation_id, "cluster up continues with other options")
+    plan = service.plan(request)
+    if runs_here and not plan.steps:
+        check_preconditions(operations.with_preconditions(plan))
+        return _show(session, name, plan.target, None, {}, plan.warnings)
+    return run_change(session, options, lambda: plan, partial(_finish, session))
+
+
+verbs = (up,)
+
+
+def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
+    done = run_with_progress(session, events)
+    return _show(session, plan.confirmed_by, done.found["cluster_id"], done.operation_id, dict(done.found))
+
+
+def _show(
+    session: Session,
+    name: str,
+    cluster_id: str,
+    operation_id: str | None,
+    found: dict[str, str],
+    warnings: tuple[str, ...] = (),
+) -> int:
+    cluster = session.connection.account.cluster(cluster_id)
+    result = UpResult(
+        name=name,
+        cluster_id=cluster_id,
+        state=cluster.state,
+        hsms=len(cluster.active_hsms),
+        zones=len({hsm.zone for hsm in cluster.active_hsms}),
+        operation_id=operation_id,
+        sync_check=found.get("sync_check"),
+        csr_file=found.get("csr_file"),
+    )
+    code = ExitCode.PARTIAL if result.csr_file else ExitCode.OK
+    return session.show(UP, result, region=cluster.region, warnings=warnings, code=code)
+
+
+def _lines(result: UpResult, _: Page) -> Iterator[str]:
+    which = result.name if result.name == result.cluster_id else f"{result.name} ({result.cluster_id})"
+    if result.csr_file:
+        yield f"{Mark.ATTENTION.glyph} {which} is waiting for your offline CA to sign {shell_word(result.csr_file)}"
+        yield "  Then run the same command again with --signed-cert FILE. Its first HSM is billed meanwhile."
+        return
+    size = f"{counted(result.hsms, 'HSM')} in {counted(result.zones, 'AZ')}"
+    end = f"sync check: {result.sync_check}" if result.operation_id else "nothing to change"
+    yield f"{Mark.REPORTED.glyph} {which} is {result.state.upper()} with {size}; {end}"
+
+
+UP: View[UpResult] = View(schema="cluster.up@1", document=UpResult, lines=_lines, names=lambda up: [up.cluster_id])

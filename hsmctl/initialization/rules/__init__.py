@@ -1,0 +1,1 @@
+"""Decisions and values of initialization: pure functions, standard library only."""

@@ -1,0 +1,73 @@
+"""The plan steps that activate a cluster. They name where a password is saved, and never contain one."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
+
+FIRST_ADMIN = "admin"
+"""CloudHSM sets the name of the first admin (user guide, activate-cluster)."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SavedPassword(Inputs):
+    """The inputs of a step with an admin's password."""
+
+    sink: str
+    """Where the password is saved."""
+    user: str = ""
+    """Whose it is, in the step that saves it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class AdminLogin(SavedPassword):
+    """An admin who logs in."""
+
+    name: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class NewAdmin(AdminLogin):
+    """An admin whom the first one creates."""
+
+    admin_sink: str
+    """Where the password of the first admin is saved."""
+
+
+def activation_steps(sink: str) -> tuple[Step, ...]:
+    """Set the first admin's password, which is in `sink`, wait until AWS reports that, and test the login."""
+    return _activating(sink), wait_cluster_step("active"), proving_step(FIRST_ADMIN, sink)
+
+
+def _activating(sink: str) -> Step:
+    return Step(
+        action=ClusterAction.ACTIVATE,
+        says="set the first admin's password, which activates the cluster",
+        effect=Effect.DESTROY,
+        inputs=SavedPassword(sink=sink).stored(),
+        states=frozenset({ClusterState.INITIALIZED}),
+    )
+
+
+def proving_step(name: str, sink: str) -> Step:
+    """Log an admin in once, with the password in `sink`."""
+    return Step(
+        action=ClusterAction.PROVE_LOGIN,
+        says=f"test the login of {name}",
+        effect=Effect.WAIT,
+        inputs=AdminLogin(name=name, sink=sink).stored(),
+    )
+
+
+def second_admin_step(name: str, admin_sink: str, sink: str) -> Step:
+    """Create the second admin."""
+    return Step(
+        action=ClusterAction.CREATE_ADMIN,
+        says=f"create a second admin, {name}",
+        inputs=NewAdmin(name=name, admin_sink=admin_sink, sink=sink).stored(),
+    )

@@ -1,0 +1,271 @@
+"""The steps of `cluster up`: what is left between a cluster as it is, or none, and one that applications can use.
+
+Passwords are saved before anything is bought, and the client host is ready before the cluster is initialized, because
+from then until its activation anyone who reaches the HSM can take it over.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+
+from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
+from hsmctl.base.errors import Conflict
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
+from hsmctl.cluster.rules.hsm_steps import check_created, create_step, wait_step
+from hsmctl.cluster.rules.initialization import fetch_step, sign_step, submit_step, verify_step
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState
+from hsmctl.host.rules.user import Role
+from hsmctl.initialization.rules.activation_steps import activation_steps, proving_step
+
+NOUN = "cluster up"
+"""The name of the playbook of these plans."""
+
+_UNSIGNED = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED)
+_INACTIVE = (*_UNSIGNED, ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
+_FIRST_HSM = "hsm_0"
+
+
+class UpAction(StrEnum):
+    """The steps that only `cluster up` has; the journal stores these words."""
+
+    CHECK_CA = "check-ca"
+    PROVIDE_PASSWORD = "provide-password"  # noqa: S105 - an action, not a password
+    ADMIT_CLIENT = "admit-client"
+    EXPORT_CSR = "export-csr"
+    SET_UP_CLIENT = "set-up-client"
+    ADD_USER = "add-user"
+    CHECK_SYNC = "check-sync"
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlannedUser(Inputs):
+    """A user that the cluster is to have."""
+
+    name: str
+    role: Role
+    sink: str
+    """The place of its password; empty if that is typed."""
+    kept: str = ""
+    """What the plan says about its password."""
+    host: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClientInputs(Inputs):
+    """The inputs of the step that sets the client host up."""
+
+    host: str
+    pem: str | None = None
+    """The cluster's CA, if it is not the one that this operation's signature stores."""
+    anchor_sha256: str | None = None
+    """The fingerprint that was confirmed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Admission(Inputs):
+    """The inputs of the step that opens the cluster's security group."""
+
+    peers: tuple[str, ...]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Ending(Inputs):
+    """The inputs of the last step."""
+
+    request: str = ""
+    """A digest of the options, which tells whether a second run asks for the same."""
+    host: str = ""
+    csr_out: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UpTarget:
+    """What a cluster is to become, with every default chosen."""
+
+    hsms: int
+    new: NewCluster
+    """Used if the cluster does not exist."""
+    authority: Mapping[str, str]
+    authority_words: str
+    identity: Mapping[str, str] = field(default_factory=dict)
+    admin: PlannedUser
+    users: tuple[PlannedUser, ...] = ()
+    """The users besides the first admin that the cluster may lack."""
+    client: ClientInputs
+    client_is_ready: bool = False
+    peers: tuple[str, ...] = ()
+    """The prefixes and security groups to allow in the cluster's security group."""
+    ending: Ending = field(default_factory=Ending)
+
+
+def planned_cluster(region: str, subnets: Mapping[str, str]) -> Cluster:
+    """A cluster that does not exist yet; `subnets` are by zone."""
+    return Cluster(cluster_id="", state=ClusterState.CREATE_IN_PROGRESS, region=region, subnets=subnets)
+
+
+def needs_signature(cluster: Cluster) -> bool:
+    """Whether it is still to be initialized; a restored cluster never is."""
+    return cluster.state in _UNSIGNED and not cluster.source_backup_id
+
+
+def needs_activation(cluster: Cluster) -> bool:
+    """Whether its first admin has no password yet."""
+    return cluster.state in _INACTIVE and not cluster.source_backup_id
+
+
+def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
+    """The steps that are left. The last is the sync check, or the export of the CSR if an offline CA has yet to sign.
+
+    Raises:
+        Conflict: the cluster's state leads to no usable cluster, or AWS could not create one of its HSMs.
+    """
+    if cluster.state not in (*_INACTIVE, ClusterState.ACTIVE, ClusterState.UPDATE_IN_PROGRESS):
+        why = cluster.message or "it cannot be completed in this state"
+        raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, f"hsmctl cluster show {cluster.cluster_id}")
+    check_created(cluster)
+    had = len(existing_hsms(cluster))
+    counts = Counter(hsm_counts(cluster))
+    pairs = []
+    for number, zone in enumerate(emptiest_zones(cluster, max(0, target.hsms - had)), had):
+        counts[zone] += 1
+        create = create_step(cluster, zone, counts[zone], f"hsm_{number}")
+        pairs.append((create, wait_step(zone, counts[zone], f"hsm_{number}")))
+    first, more = (pairs[:1], pairs[1:]) if not had else ([], pairs)
+    start = (*_cluster_steps(cluster, target), *_first_hsm_steps(cluster, first))
+    checks = _check_steps(target) if needs_signature(cluster) else ()
+    if needs_signature(cluster) and target.authority.get("ca") == "offline" and "signed" not in target.authority:
+        says = f"write the CSR to {target.ending.csr_out}, and stop until the offline CA has signed it"
+        export = Step(action=UpAction.EXPORT_CSR, says=says, inputs=target.ending.stored())
+        return *start, fetch_step(), verify_step(target.identity), export
+    passwords = (target.admin, *target.users) if needs_activation(cluster) else ()
+    says = f"check that the HSMs are in sync, through {target.client.host}"
+    return (
+        *checks,
+        *(Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored()) for user in passwords),
+        *start,
+        *_claiming_steps(cluster, target, moved=bool(start)),
+        *_user_steps(target),
+        *(replace(create, states=frozenset()) for create, _ in more),
+        *(wait for _, wait in more),
+        *((_client_step(target, "add the new HSMs to the configuration of"),) if more else ()),
+        Step(action=UpAction.CHECK_SYNC, says=says, effect=Effect.WAIT, inputs=target.ending.stored()),
+    )
+
+
+def _check_steps(target: UpTarget) -> Iterator[Step]:
+    if target.authority.get("ca") in ("file", "new"):
+        says = "check the passphrase of the CA's key"
+        yield Step(action=UpAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=target.authority)
+
+
+def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
+    if not cluster.cluster_id:
+        yield create_cluster_step(target.new)
+    if cluster.state is ClusterState.CREATE_IN_PROGRESS:
+        yield wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
+    if target.peers:
+        yield Step(
+            action=UpAction.ADMIT_CLIENT,
+            says=f"allow {', '.join(target.peers)} in the cluster's security group",
+            inputs=Admission(peers=target.peers).stored(),
+            permissions=("ec2:AuthorizeSecurityGroupIngress",),
+        )
+
+
+def _first_hsm_steps(cluster: Cluster, first: list[tuple[Step, Step]]) -> Iterator[Step]:
+    """Create the first HSM if there is none, and wait for HSMs that somebody has begun."""
+    for create, wait in first:
+        states = {ClusterState.UNINITIALIZED} if needs_signature(cluster) else set()
+        yield from (replace(create, states=frozenset(states)), wait)
+    for zone in sorted({hsm.zone for hsm in cluster.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS}):
+        yield wait_step(zone, len(existing_hsms(cluster, zone)), _FIRST_HSM)
+    if cluster.state is not ClusterState.ACTIVE and not needs_activation(cluster):
+        yield wait_cluster_step("active")
+
+
+def _claiming_steps(cluster: Cluster, target: UpTarget, *, moved: bool) -> Iterator[Step]:
+    """From the first HSM to an ACTIVE cluster that the client host trusts."""
+    if needs_signature(cluster):
+        yield from (fetch_step(), verify_step(target.identity), sign_step(target.authority, target.authority_words))
+    if moved or not target.client_is_ready:
+        yield _client_step(target, "write the HSM addresses and the CA's certificate to")
+    if needs_signature(cluster):
+        yield submit_step()
+    if needs_activation(cluster) and cluster.state is not ClusterState.INITIALIZED:
+        yield wait_cluster_step("initialized")
+    if needs_activation(cluster):
+        yield from activation_steps(target.admin.sink)
+
+
+def _client_step(target: UpTarget, says: str) -> Step:
+    return Step(action=UpAction.SET_UP_CLIENT, says=f"{says} {target.client.host}", inputs=target.client.stored())
+
+
+def _user_steps(target: UpTarget) -> Iterator[Step]:
+    for user in target.users:
+        inputs = {**user.stored(), "admin_sink": target.admin.sink}
+        role = "a second admin" if user.role is Role.ADMIN else "the crypto user"
+        yield Step(action=UpAction.ADD_USER, says=f"create {user.name}, {role}, unless it exists", inputs=inputs)
+        if user.role is Role.ADMIN:
+            yield proving_step(user.name, user.sink)
+
+
+_STAGES: Mapping[str, str] = {
+    UpAction.CHECK_CA: "Passwords",
+    UpAction.PROVIDE_PASSWORD: "Passwords",
+    ClusterAction.CREATE_CLUSTER: "Cluster",
+    UpAction.ADMIT_CLIENT: "Cluster",
+    ClusterAction.WAIT_CSR: "Verify hardware",
+    ClusterAction.SIGN_CSR: "Sign certificate",
+    UpAction.EXPORT_CSR: "Sign certificate",
+    UpAction.SET_UP_CLIENT: "Client host",
+    ClusterAction.INITIALIZE: "Initialize",
+    ClusterAction.ACTIVATE: "Activate",
+    UpAction.ADD_USER: "Users",
+    UpAction.CHECK_SYNC: "Sync check",
+}
+
+
+def stages(steps: tuple[Step, ...]) -> dict[str, list[int]]:
+    """The numbers of a plan's steps by the stage that they belong to, in order; for a display of its progress."""
+    found: dict[str, list[int]] = {}
+    stage = "Cluster"
+    for number, step in enumerate(steps, 1):
+        if step.action in (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM):
+            stage = "First HSM" if step.inputs["name"] == _FIRST_HSM else "More HSMs"
+        elif stage != "More HSMs" or step.action == UpAction.CHECK_SYNC:
+            stage = _STAGES.get(step.action, stage)
+        found.setdefault(stage, []).append(number)
+    return found
+
+
+def has_addresses(state: ClientState, cluster: Cluster) -> bool:
+    """Whether every component on a client host names exactly the HSMs of the cluster."""
+    hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
+    for component in filter(lambda each: each.own_tool, state.components):
+        entry = component.configuration.of(cluster.cluster_id) if component.configuration else None
+        have = set(entry.addresses if entry else ())
+        if not hsms or not all(have & each for each in hsms) or not have <= set().union(*hsms):
+            return False
+    return True
+
+
+def other_use(state: ClientState, cluster: Cluster) -> tuple[list[str], list[str]]:
+    """What a client host is configured for, besides this cluster: the ids of clusters, and addresses without an id."""
+    own = {address for hsm in cluster.hsms for address in (hsm.address, hsm.address6)}
+    ids, addresses = set(), set()
+    for component in state.components:
+        for entry in component.configuration.clusters if component.own_tool and component.configuration else ():
+            if entry.cluster_id and entry.cluster_id != cluster.cluster_id:
+                ids.add(entry.cluster_id)
+            elif not entry.cluster_id and own.isdisjoint(entry.addresses):
+                addresses |= set(entry.addresses) - {UNCONFIGURED}
+    return sorted(ids), sorted(addresses)

@@ -1,0 +1,233 @@
+"""`cluster up` in memory: what it does from each state, what it refuses before buying, and every interruption."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from decimal import Decimal
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from support import world
+from support.aws.memory_secrets import MemorySecrets
+from support.command_run import Ran, hsmctl
+from support.host.memory_clients import MemoryCluster, MemoryConsoles, Stored
+from support.initialization import certificates
+from support.schema_check import validate
+
+from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
+from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Context
+from hsmctl.cluster.io.certificate_rules import in_issuing_order
+from hsmctl.cluster.io.cluster_ca import CustomerCas
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.connection import Connection
+from hsmctl.host.rules.client_check import UNCONFIGURED
+from hsmctl.initialization.rules.up_steps import stages
+
+UP = ("cluster", "up", "orders", "--hsms", "3", "--confirm", "orders")
+CONTEXT = replace(
+    world.lab_context(),
+    user="app",
+    password=Source(SourceKind.SECRETS_MANAGER, ("hsm/app",)),
+    passwords={
+        "admin": Source(SourceKind.SECRETS_MANAGER, ("hsm/admin",)),
+        "admin2": Source(SourceKind.PARAMETER, ("/hsm/admin2",)),
+    },
+    subnets={zone: f"subnet-{zone[-1]}" for zone in world.ZONES},
+    price_per_hour=Decimal("1.60"),
+)
+
+
+class Killed(BaseException):
+    """Ends the process."""
+
+
+class MortalJournal(world.MemoryJournal):
+    """Its process dies instead of writing one of the records."""
+
+    left = 0
+
+    def append(self, kind: str, fields: Mapping[str, object]) -> None:
+        self.left -= 1
+        if self.left == 0:
+            raise Killed
+        super().append(kind, fields)
+
+
+class GrowingPlane(world.FakePlane):
+    """A region whose cluster is activated by its client host, and whose new HSMs are clones."""
+
+    one_at_a_time = False
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.hsms = MemoryCluster(("first",), (), {"first": {"admin": Stored("unactivated-admin", "")}})
+
+    def clusters(self, ids=()) -> tuple[Cluster, ...]:
+        for name, cluster in self.held.items():
+            if cluster.state is ClusterState.INITIALIZED and self.hsms.users["first"]["admin"].password:
+                self.held[name] = replace(cluster, state=ClusterState.ACTIVE)
+        return super().clusters(ids)
+
+    def create_hsm(self, cluster_id: str, zone: str, address: str | None = None) -> Hsm:
+        if self.one_at_a_time and self._busy:
+            self._busy, cluster = False, self.held[cluster_id]
+            joining = replace(cluster.hsms[-1], state=HsmState.CREATE_IN_PROGRESS)
+            self.held[cluster_id] = replace(cluster, hsms=(*cluster.hsms[:-1], joining))
+            raise CloudHsmRefusal("cloudhsm:CreateHsm refused", "another HSM is being created")
+        self._busy = bool(self.held[cluster_id].hsms)
+        made = super().create_hsm(cluster_id, zone, address)
+        if self.hsms.addresses:
+            self.hsms.users[made.hsm_id] = dict(self.hsms.users["first"])
+            self.hsms.hsms = tuple(self.hsms.users)
+            self.hsms.connected = set(self.hsms.hsms)
+        self.hsms.addresses += (made.address,)
+        return made
+
+    _busy = False
+
+
+class EmptyRegion(world.World):
+    """No cluster, no secret, and a client host that was just installed."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(keys=(), plane=GrowingPlane(), journal=MortalJournal())
+        self.folder, self.stored, self.admitted = folder, MemorySecrets(), []
+        self.aws.client = lambda *_: self.stored
+        self.consoles = MemoryConsoles(self.plane.hsms)
+        self.clients.hosts["app1"], self.clients.ca = (UNCONFIGURED,), ""
+
+    def stand_in(self, connection: Connection) -> None:
+        super().stand_in(connection)
+        connection.outside[CustomerCas] = SimpleNamespace(ends=lambda pem, _: pem and world.NOW)
+        connection.outside[AwsClusterGroups] = SimpleNamespace(
+            not_admitted=lambda _, peers: tuple(each for each in peers if each not in self.admitted),
+            admit=lambda _, peers: self.admitted.extend(peers),
+        )
+
+    def run(self, *words: str, context: Context = CONTEXT) -> Ran:
+        return hsmctl(self, *words, context=context, folder=self.folder)
+
+    def check_complete(self) -> None:
+        (cluster,) = self.plane.held.values()
+        assert (cluster.name, cluster.state) == ("orders", ClusterState.ACTIVE)
+        assert sorted(hsm.zone for hsm in cluster.active_hsms) == list(world.ZONES)
+        assert set(self.clients.hosts["app1"]) == {hsm.address for hsm in cluster.hsms}
+        texts = [*(each["AWSCURRENT"] for each in self.stored.secrets.values()), *self.stored.parameters.values()]
+        saved = {each["username"]: each["password"] for each in map(json.loads, texts)}
+        assert set(saved) == {"admin", "admin2", "app"}
+        for users in self.plane.hsms.users.values():
+            assert {name: user.password for name, user in users.items()} == saved
+        assert not any(password in repr(self.journal.written) for password in saved.values())
+
+
+@pytest.fixture
+def region(tmp_path: Path) -> EmptyRegion:
+    return EmptyRegion(tmp_path)
+
+
+def test_one_command_makes_a_usable_cluster_and_a_second_changes_nothing(region: EmptyRegion) -> None:
+    ran = region.run(*UP, "--admit", "sg-0a", "-o", "json")
+    assert ran.code == 0, ran.err
+    validate(ran.document, "cluster.up@1")
+    region.check_complete()
+    assert region.admitted == ["sg-0a"]
+    before = ran.err.partition("operation ")[0]
+    assert "SHA-256" in before
+    assert "+4.80 USD per hour" in before
+    records = len(region.journal.written)
+    again = region.run(*UP, "--admit", "sg-0a")
+    assert (again.code, len(region.journal.written)) == (0, records)
+    assert "nothing to change" in again.out
+
+
+def test_passwords_are_saved_before_buying_and_the_client_is_ready_before_initializing(region: EmptyRegion) -> None:
+    region.run(*UP)
+    assert list(stages(region.hsmctl().operations.all()[0].plan.steps)) == [
+        *("Passwords", "Cluster", "First HSM", "Verify hardware", "Sign certificate", "Client host", "Initialize"),
+        *("Activate", "Users", "More HSMs", "Sync check"),
+    ]
+
+
+@pytest.mark.parametrize("other_options", [(), ("--second-admin", "ADMIN2")])
+def test_it_continues_after_dying_at_any_record(tmp_path: Path, other_options: tuple[str, ...]) -> None:
+    whole = EmptyRegion(tmp_path)
+    whole.run(*UP)
+    for record, written in enumerate(whole.journal.written, 1):
+        if written["kind"] == "step-started" or (other_options and record % 3):
+            continue
+        region = EmptyRegion(tmp_path)
+        region.journal.left = record
+        with pytest.raises(Killed):
+            region.run(*UP)
+        ran = region.run(*UP, *other_options)
+        if other_options and "another operation is open" in ran.err:
+            ran = region.run(*UP)
+        assert ran.code == 0, (record, ran.err)
+        region.check_complete()
+
+
+def test_hsms_are_created_one_at_a_time_if_aws_insists(region: EmptyRegion) -> None:
+    region.plane.one_at_a_time = True
+    assert region.run(*UP).code == 0
+    region.check_complete()
+
+
+@pytest.mark.parametrize("hsms", [0, 1])
+def test_it_finishes_what_another_tool_began(region: EmptyRegion, hsms: int) -> None:
+    made = region.plane.create_cluster(hsm_type="hsm2m.medium", subnets="abc", mode="FIPS", tags={"Name": "orders"})
+    for _ in range(hsms):
+        region.plane.create_hsm(made.cluster_id, world.ZONES[1])
+    region.stored.secrets["hsm/app"] = {}
+    assert region.run("cluster", "up", made.cluster_id, "--hsms", "3", "--confirm", made.cluster_id).code == 0
+    region.check_complete()
+
+
+def test_it_pauses_for_an_offline_ca(region: EmptyRegion, tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_text(world.customer_ca())
+    offline = (*UP, "--trust-anchor", f"{tmp_path}/ca.pem", "--csr-out", f"{tmp_path}/orders.csr")
+    paused = region.run(*offline)
+    assert (paused.code, "--signed-cert FILE" in paused.out) == (6, True)
+    assert "CERTIFICATE REQUEST" in (tmp_path / "orders.csr").read_text()
+    assert region.run(*offline, "--signed-cert", f"{tmp_path}/ca.pem").code == 0
+    region.check_complete()
+
+
+@pytest.mark.parametrize(
+    ("change", "words", "says"),
+    [
+        ({}, UP[:-2], "--confirm orders"),
+        ({}, (*UP[:-1], "rders"), "not confirmed"),
+        ({"user": ""}, UP, "no crypto user"),
+        ({"clusters": (world.CLUSTER,)}, UP, "would not include the cluster"),
+        ({}, (*UP, "--sink", "secretsmanager:hsm/app"), "its own place"),
+        ({}, (*UP, "--sink", "vault:admin"), "cannot save a password"),
+    ],
+)
+def test_refusals_come_before_anything_is_bought(region: EmptyRegion, change, words, says: str) -> None:
+    ran = region.run(*words, context=replace(CONTEXT, **change))
+    assert ran.code
+    assert says in ran.err
+    assert (region.plane.held, region.stored.secrets) == ({}, {})
+
+
+def test_a_client_host_is_not_taken_from_another_cluster(region: EmptyRegion) -> None:
+    region.clients.hosts["app1"] = ("10.0.0.5",)
+    assert "app1 is configured for another cluster: 10.0.0.5" in region.run(*UP).err
+    assert not region.plane.held
+    assert region.run(*UP, "--switch-client", "that cluster is deleted").code == 0
+
+
+def test_a_chain_is_put_in_order_and_anything_else_is_unchanged() -> None:
+    root = certificates.root("root", world.NOW)
+    middle = root.below("middle", world.NOW)
+    lowest = middle.below("lowest", world.NOW)
+    ordered = lowest.pem + middle.pem + root.pem
+    for given in (ordered, root.pem + middle.pem + lowest.pem, middle.pem + root.pem + lowest.pem + root.pem):
+        assert in_issuing_order(given) == ordered
+    for given in (root.pem + lowest.pem, "no certificate"):
+        assert in_issuing_order(given) == given
