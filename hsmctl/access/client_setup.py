@@ -9,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.evidence import Outcome
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import each, within
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import shell_word
@@ -26,8 +28,17 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component, ExpectedClient, check_client
+from hsmctl.host.rules.client_check import (
+    UNCONFIGURED,
+    ClientFinding,
+    ClientState,
+    Component,
+    ExpectedClient,
+    check_client,
+    expected_addresses,
+)
 from hsmctl.host.rules.probe import LOCAL
+from hsmctl.host.rules.reported import connected_hsms
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -36,6 +47,8 @@ FIXED_BY_ADDRESSES = ("addresses", "configuration", "cluster")
 """The findings that writing the addresses fixes."""
 _BY_TOOL = (*FIXED_BY_ADDRESSES, "retry mode")
 """The findings that only a configure tool fixes."""
+_BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
+"""The states in which no client can connect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +101,8 @@ class CheckInputs(Inputs):
     host: str
     addresses: tuple[str, ...]
     certificate: str
+    hsms: int | None = None
+    """How many of the addresses each component needs, if an HSM has an IPv4 and an IPv6 one among them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -136,13 +151,17 @@ def client_uses(step: Step, _: StepResults) -> Uses:
     return Uses(files=(inputs.ca, *on_host), clients=(inputs.host,))
 
 
-def check_result(host: str, addresses: Sequence[str], pair: CertificatePaths | None) -> Step:
+def check_result(host: str, by_component: Mapping[str, Sequence[str]], pair: CertificatePaths | None) -> Step:
     """Check the host afterwards, with the addresses and the certificate that it must have."""
-    inputs = CheckInputs(host=host, addresses=tuple(addresses), certificate=pair.certificate if pair else "")
+    addresses = tuple(dict.fromkeys(address for each in by_component.values() for address in each))
+    hsms = min(map(len, by_component.values()), default=None)
+    inputs = CheckInputs(host=host, addresses=addresses, certificate=pair.certificate if pair else "", hsms=hsms)
     return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
 
 
-def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: Sequence[str], ca: str) -> list[Step]:
+def fix_steps(
+    state: ClientState, findings: Sequence[ClientFinding], addresses: Mapping[str, Sequence[str]], ca: str
+) -> list[Step]:
     """The steps for the findings, each once. The availability check and the clock have no step."""
     paths = {component.name: component.path for component in state.components}
     by_hand = {component.name for component in state.components if not component.own_tool}
@@ -152,7 +171,7 @@ def fix_steps(state: ClientState, findings: Sequence[ClientFinding], addresses: 
         if component.configuration
     }
     known: Mapping[str, Callable[[str], Sequence[Step]]] = {
-        **dict.fromkeys(FIXED_BY_ADDRESSES, lambda name: [set_addresses(state.host, name, addresses)]),
+        **dict.fromkeys(FIXED_BY_ADDRESSES, lambda name: [set_addresses(state.host, name, addresses[name])]),
         "CA": lambda name: [install_ca_step(state, path, ca) for path in files.get(name, ())],
         "retry mode": lambda name: [_run_configure(state.host, name, "--default-retry-mode", "standard")],
         "mode": lambda name: [_restrict_mode(state.host, paths[name])],
@@ -193,14 +212,21 @@ class ClientSetups(Service):
         )
 
     def check(
-        self, cluster: Cluster, hosts: Sequence[str], *, seconds: float
+        self, cluster: Cluster, hosts: Sequence[str], *, seconds: float, connect: bool = False
     ) -> Iterator[tuple[str, Outcome[tuple[ClientFinding, ...]]]]:
-        """Check client hosts; yields each result when it arrives, none later than `seconds` from now."""
+        """Check client hosts; yields each result when it arrives, none later than `seconds` from now.
+
+        With `connect`, cloudhsm-cli is started there too and connects to the HSMs, without a login.
+        """
         deadline = self.clock.monotonic() + seconds
         chosen = tuple(hosts) or self.connection.clients.names()
 
         def look(host: str) -> tuple[ClientFinding, ...]:
-            return self._findings(cluster, self.connection.clients.look(host))
+            state = self.connection.clients.look(host)
+            findings, has_cli = self._findings(cluster, state), any(each.name == "cli" for each in state.components)
+            if connect and has_cli and cluster.active_hsms and cluster.state not in _BEFORE_TLS:
+                return *findings, self._connection(cluster, host, deadline - seconds / 10)
+            return findings
 
         return each(chosen, look, clock=self.clock, deadline=deadline)
 
@@ -215,12 +241,13 @@ class ClientSetups(Service):
         if pair:
             pair = pair.on(host)
             self._check_pair(host, pair)
+        addresses = _addresses(cluster, state)
         steps = [
             step
             for component in self._configurable(cluster, state)
-            for step in (set_addresses(host, component, _addresses(cluster)), *set_certificate(host, component, pair))
+            for step in (set_addresses(host, component, addresses[component]), *set_certificate(host, component, pair))
         ]
-        return self._plan(cluster, host, f"configure the CloudHSM client of {host}", steps, pair)
+        return self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
         """Plan to fix every finding of a check that hsmctl can fix.
@@ -233,11 +260,11 @@ class ClientSetups(Service):
         pem = self._ca(ca, cluster) if any(each.what == "CA" and each.fix for each in findings) else ""
         if any(each.what in FIXED_BY_ADDRESSES and each.fix for each in findings):
             self._configurable(cluster, state)
-        steps = fix_steps(state, findings, _addresses(cluster), pem)
+        steps = fix_steps(state, findings, _addresses(cluster, state), pem)
         if not steps:
             why = "hsmctl cannot fix the remaining findings" if any(each.fix for each in findings) else "nothing to fix"
             raise Conflict(f"client {host}", why, f"hsmctl client check {shell_word(host)} -o wide")
-        return self._plan(cluster, host, f"fix the CloudHSM client of {host}", steps)
+        return self._plan(cluster, state, f"fix the CloudHSM client of {host}", steps)
 
     def plan_install_ca(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
         """Plan to write the customer CA, from a file or the context, to the paths that the host's configurations name.
@@ -253,7 +280,7 @@ class ClientSetups(Service):
                 f"hsmctl client configure {shell_word(host)}",
             )
         steps = [install_ca_step(state, path, pem) for path in state.ca_files]
-        return self._plan(cluster, host, f"install the customer CA on {host}", steps)
+        return self._plan(cluster, state, f"install the customer CA on {host}", steps)
 
     @property
     def _cas(self) -> CustomerCas:
@@ -285,7 +312,7 @@ class ClientSetups(Service):
         Raises:
             Conflict: the cluster has no HSM, or a component is configured for another or for several clusters.
         """
-        if not _addresses(cluster):
+        if not expected_addresses(cluster.hsms, ()):
             raise Conflict(f"{cluster.cluster_id} has no HSM", "there is no address to configure", "hsmctl hsm add")
         for component in state.components:
             if component.configuration and len(component.configuration.clusters) > 1:
@@ -310,9 +337,28 @@ class ClientSetups(Service):
     def _findings(self, cluster: Cluster, state: ClientState) -> tuple[ClientFinding, ...]:
         trusted = {path: ends for path, pem in state.ca_files.items() if (ends := self._ends(pem, cluster))}
         expected = ExpectedClient(
-            cluster_id=cluster.cluster_id, hsm_type=cluster.hsm_type, addresses=_addresses(cluster), trusted=trusted
+            cluster_id=cluster.cluster_id, hsm_type=cluster.hsm_type, hsms=cluster.hsms, trusted=trusted
         )
         return check_client(state, expected, self.clock.now())
+
+    def _connection(self, cluster: Cluster, host: str, deadline: float) -> ClientFinding:
+        """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs."""
+
+        def connect() -> int:
+            with self.connection.console.open(cluster.cluster_id, host) as console:
+                return len(console.hsms())
+
+        finding = partial(ClientFinding, host=host, component="cli", what="connection")
+        probe = f"hsmctl net probe {'--local' if host == LOCAL else f'--client {shell_word(host)}'}"
+        try:
+            connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
+        except HsmctlError as error:
+            fix = probe if isinstance(error, Unreachable) or "client check" in error.hint else error.hint
+            return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
+        says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
+        if connected >= len(cluster.active_hsms):
+            return finding(level=FindingLevel.OK, says=says)
+        return finding(level=FindingLevel.WARN if connected else FindingLevel.BAD, says=says, fix=probe)
 
     def _ends(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""
@@ -355,31 +401,44 @@ class ClientSetups(Service):
         return {"client": state.host}
 
     def _plan(
-        self, cluster: Cluster, host: str, title: str, steps: Sequence[Step], pair: CertificatePaths | None = None
+        self,
+        cluster: Cluster,
+        state: ClientState,
+        title: str,
+        steps: Sequence[Step],
+        pair: CertificatePaths | None = None,
     ) -> Plan:
         addressed = any("-a" in NamedInputs.of(step.inputs).options for step in steps)
-        check = check_result(host, _addresses(cluster) if addressed else (), pair)
+        check = check_result(state.host, _addresses(cluster, state) if addressed else {}, pair)
         return Plan(
             title=title,
             region=cluster.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),
             cluster_id=None,
-            subject=f"client-{host}",
+            subject=f"client-{state.host}",
             steps=(*steps, check),
             noun="client",
             warnings=("running applications keep the old configuration until they are restarted",),
         )
 
 
-def _addresses(cluster: Cluster) -> tuple[str, ...]:
-    """The addresses of the cluster's HSMs."""
-    return tuple(address for hsm in cluster.hsms if (address := hsm.address or hsm.address6))
+def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, ...]]:
+    """The addresses of the cluster's HSMs for each component; one without any gets the IP version of the others."""
+    configured = {each.name: sorted(_configured(each) - {UNCONFIGURED}) for each in state.components}
+    on_host = [address for addresses in configured.values() for address in addresses]
+    return {name: expected_addresses(cluster.hsms, own or on_host[:1]) for name, own in configured.items()}
+
+
+def _configured(component: Component) -> set[str]:
+    clusters = component.configuration.clusters if component.configuration else ()
+    return {address for each in clusters for address in each.addresses}
 
 
 def _is_set(component: Component, wanted: CheckInputs) -> bool:
     addresses, certificate = set(wanted.addresses), wanted.certificate
     clusters = component.configuration.clusters if component.configuration else ()
-    has = {address for each in clusters for address in each.addresses}
+    has = _configured(component)
+    complete = has <= addresses and len(has) >= (wanted.hsms or len(addresses))
     shown = {each.client_certificate for each in clusters}
-    return (not addresses or has == addresses) and (not certificate or shown == {certificate})
+    return (not addresses or complete) and (not certificate or shown == {certificate})

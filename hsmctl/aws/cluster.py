@@ -6,9 +6,10 @@ states are kept as text, so that a newer version of the service never breaks a l
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from ipaddress import ip_address
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.openenum import OpenEnum
@@ -67,6 +68,20 @@ class Hsm:
     def creation_failed(self) -> bool:
         """Whether AWS could not create it: it stays DEGRADED, never holds keys, and must be deleted."""
         return self.state is HsmState.DEGRADED and "creation failed" in self.message.lower()
+
+    def addresses_for(self, configured: Collection[str]) -> tuple[str, ...]:
+        """Its addresses for a client that has these: the configured ones, else the one of the client's IP version."""
+        own = [usual_address(address) for address in (self.address, self.address6) if address]
+        ipv6 = bool(configured) and all(":" in address for address in configured)
+        return tuple([address for address in own if address in configured] or (own[-1:] if ipv6 else own[:1]))
+
+
+def usual_address(text: str) -> str:
+    """An IP address in its usual spelling, because IPv6 has several; other text as it is."""
+    try:
+        return str(ip_address(text.strip("[]")))
+    except ValueError:
+        return text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -134,9 +134,9 @@ class ReplicaChecks(Service):
                 if self.clock.monotonic() < moment:
                     run.foresee(reading)
             twice |= run.confirmed(twice)
-        return self._remembered(standing(run.report(), twice))
+        return self.remembered(standing(run.report(), twice))
 
-    def _remembered(self, report: Report) -> Report:
+    def remembered(self, report: Report) -> Report:
         """Mark new keys as healing and record the check. Without a history no key counts as new."""
         now = self.clock.now()
         try:

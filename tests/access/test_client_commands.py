@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import MemoryConsoles
 from support.initialization import certificates
 from support.world import CLUSTER, NOW, World, lab_context
 
@@ -21,6 +22,7 @@ SOON = certificates.root("customer", NOW, days=(-1, 30)).pem
 def world(ca: str = CA) -> World:
     made = World()
     made.clients.ca = ca
+    made.consoles = MemoryConsoles(made.consoles.cluster, "app1", "app2")
     return made
 
 
@@ -34,7 +36,6 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
         ExitCode.OK,
         [
             f"✓ 2 clients configured for {CLUSTER}",
-            "not asked: whether the HSMs answer; hsmctl net probe asks",
             "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies",
         ],
     )
@@ -72,6 +73,19 @@ def test_what_else_may_be_wrong_with_a_host() -> None:
         ("pkcs11", "availability check"): "warn",
         ("pkcs11", "mode"): "bad",
     }
+
+
+def test_the_client_is_tried() -> None:
+    made = world()
+    made.consoles.cluster.connected.pop()
+    ran = hsmctl(made, "client", "check", "app1")
+    assert (ran.code, "connected to 2 of 3 ACTIVE HSMs" in ran.out) == (ExitCode.OK, True)
+    made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    ran = hsmctl(made, "client", "check", "app1")
+    assert (ran.code, "cannot connect: HSM is disconnected" in ran.out) == (ExitCode.NO, True)
+    assert "fix: hsmctl net probe --client app1" in ran.out
+    made.clients.components = ("pkcs11",)
+    assert "No connection was tried on app1" in hsmctl(made, "client", "check", "app1").out
 
 
 def test_a_ca_that_ends_soon_is_looked_at() -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied
 from hsmctl.base.findings import FindingLevel
@@ -89,7 +90,10 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
         ("elsewhere", "", False),
     ]
     expected = ExpectedClient(
-        cluster_id=CLUSTER, hsm_type="hsm2m.medium", addresses=["10.0.0.9"], trusted={"/ca": None}
+        cluster_id=CLUSTER,
+        hsm_type="hsm2m.medium",
+        hsms=[Hsm(hsm_id="a", state=HsmState.ACTIVE, address="10.0.0.9")],
+        trusted={"/ca": None},
     )
     found = {(each.component, each.what): each for each in check_client(state, expected, datetime.now(UTC))}
     assert found["cli", "version"].level is FindingLevel.BAD
@@ -113,3 +117,36 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
 def test_old_releases_are_named(version: str, hsm_type: str, level: FindingLevel, says: str) -> None:
     found, said = judge_release(version, hsm_type)
     assert (found, says in said) == (level, True)
+
+
+DUAL = [
+    Hsm(hsm_id=f"hsm-{number}", state=HsmState.ACTIVE, address=f"10.0.0.{number}", address6=f"2001:db8::{number}")
+    for number in (1, 2)
+]
+
+
+def findings(folder: Path) -> dict[str, str]:
+    expected = ExpectedClient(cluster_id=CLUSTER, hsm_type="hsm2m.medium", hsms=DUAL, trusted={})
+    return {each.what: each.says for each in check_client(clients(folder).look("local"), expected, datetime.now(UTC))}
+
+
+@pytest.mark.parametrize(
+    ("addresses", "says"),
+    [
+        (("2001:DB8:0:0::1", "2001:db8::2"), "all 2"),
+        (("2001:db8::1", "10.0.0.2"), "all 2"),
+        (("2001:db8::1",), "missing: 2001:db8::2"),
+        (("10.0.0.1",), "missing: 10.0.0.2"),
+    ],
+)
+def test_a_client_keeps_its_ip_version(folder: Path, addresses: tuple[str, ...], says: str) -> None:
+    (folder / "cloudhsm-cli.cfg").write_text(configuration(*addresses))
+    assert findings(folder)["addresses"] == says
+
+
+def test_a_missing_client_key_is_named(folder: Path) -> None:
+    document = json.loads(configuration("10.0.0.1"))
+    paths = {"client_cert_hsm_tls_path": str(folder), "client_key_hsm_tls_path": f"{folder}/gone.key"}
+    document["clusters"][0]["cluster"] |= paths
+    (folder / "cloudhsm-pkcs11.cfg").write_text(json.dumps(document))
+    assert findings(folder)["client certificate"] == f"no such file: {folder}/gone.key"

@@ -25,9 +25,9 @@ QUIET = ("ok", "pending", "note")
 """Severities that accuse nothing."""
 TABLE = """
 healthy              0 0 0 0 0
-node-down            1 1 6 6 0  hsm-bbbbbbbbbbb
-node-killed          1 1 6 6 0  hsm-bbbbbbbbbbb
-node-frozen          1 1 3 3 0  host, hsm-bbbbbbbbbbb
+node-down            1 1 6 6 0  app1, hsm-bbbbbbbbbbb
+node-killed          1 1 6 6 0  app1, hsm-bbbbbbbbbbb
+node-frozen          1 1 3 3 1  app1, host, hsm-bbbbbbbbbbb
 node-slow            0 0 0 0 0
 hsm-replaced         0 0 0 0 0
 hsm-moved            0 6 6 6 0  app1
@@ -54,7 +54,7 @@ user-quorum          0 1 1 1 0  crypto_user
 quorum-value         0 1 1 0 0  user
 quorum-expired       0 0 0 0 0
 anchor-missing       0 1 1 0 0  0x01
-mtls-demanded        0 6 3 3 0  host
+mtls-demanded        0 6 3 3 1  app1, host
 client-stale         0 6 6 6 0  app1
 client-ca            0 6 3 3 1  app1, host
 certificate-wrong    0 6 6 6 0  app1

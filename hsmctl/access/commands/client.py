@@ -84,10 +84,11 @@ def list_clients(session: Session) -> int:
 @_cluster_option
 @timeout_option("20s")
 def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadline: float) -> int:
-    """Check the CloudHSM client on client hosts: addresses, CA, availability check, retry mode, file modes.
+    """Check the CloudHSM client on client hosts: its configuration, and whether cloudhsm-cli connects.
 
-    Each component of SDK 5 has its own configuration, so each one is checked. Exit 1 if one of them is wrong, 6 if a
-    host could not be read.
+    Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate,
+    availability check, retry mode, file modes. Nobody is logged in. Exit 1 if something is wrong, 6 if a host could not
+    be read.
     """
     connection = session.connection
     session.check_account(cluster)
@@ -95,7 +96,8 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     rows: list[FindingRow] = []
     seen: dict[str, list[str]] = {}
     names = hosts or connection.clients.names()
-    for name, outcome in connection.use(ClientSetups).check(found, names, seconds=max(1.0, deadline - session.age())):
+    seconds = max(1.0, deadline - session.age())
+    for name, outcome in connection.use(ClientSetups).check(found, names, seconds=seconds, connect=True):
         if not isinstance(outcome, Failed):
             seen[f"client {name}"] = [
                 f"client {name}: {one.says}" for one in outcome.value if one.level is FindingLevel.BAD
@@ -249,7 +251,9 @@ def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
     yield from dict.fromkeys(
         f"fix all: hsmctl client fix {shell_word(row.host)}" for row in shown if row.fix in _covered_by_fix(row.host)
     )
-    yield "not asked: whether the HSMs answer; hsmctl net probe asks"
+    tried = {row.host for row in found.findings if row.what in ("connection", "reached")}
+    if untried := dict.fromkeys(row.host for row in found.findings if row.host not in tried):
+        yield f"No connection was tried on {', '.join(untried)}: it needs cloudhsm-cli and an initialized, ACTIVE HSM"
     if found.sync_check:
         yield found.sync_check
 

@@ -38,6 +38,7 @@ from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
     from hsmctl.host.io.client_hosts import HostConnections
+    from hsmctl.host.io.isolated_cli import IsolatedCli
 
 SECONDS = 150.0
 """The time limit for one command. The key availability check alone takes up to 87 s (measured)."""
@@ -75,6 +76,7 @@ class CliConsole:
         self, client: ConnectedClient, cluster_id: str, gate: LoginGate, clock: Clock, stack: ExitStack, config: str
     ) -> None:
         """Nothing is started yet. Sessions are closed with `stack`."""
+        self._client = client
         self._machine, self._files, entry = client
         self._cli = entry.cli or CLI
         self._environment = ("env", f"CLOUDHSM_CONFIG_FILENAME={config}") if config else ()
@@ -130,16 +132,62 @@ class CliConsole:
             Denied: the password was not sent: the user is locked or differs between HSMs, or it was refused before.
             PinRefused: the cluster refused the password.
         """
+        self._check_user(login, role, factor)
+        with self._conversation() as conversation:
+            session = CliSession(conversation, self._files, login.user)
+            self._log_in(session, login, self.host, role, factor)
+            yield session
+
+    def isolated(self, logins: Sequence[Login]) -> IsolatedCli:
+        """cloudhsm-cli for reading single HSMs as these crypto users.
+
+        Raises:
+            Denied: a user is locked, differs between HSMs or uses MFA.
+        """
+        from hsmctl.host.io.isolated_cli import IsolatedCli
+
+        for login in logins:
+            self._check_user(login, Role.CRYPTO_USER, None)
+
+        def log_in(session: CliSession, login: Login, hsm: str) -> None:
+            self._log_in(session, login, hsm or self.host, everywhere=not hsm)
+
+        return IsolatedCli(self._client, self._cluster_id, log_in, self._clock)
+
+    def _check_user(self, login: Login, role: Role, factor: SigningKey | None) -> None:
+        """Refuse a login that would fail."""
         user = find(self.users(), login.user)
         check_may_log_in(user, role)
         if user.mfa and factor is None:
             raise Denied(f"user {user.name}", "it uses MFA", "give its private key: --admin-key FILE")
-        with self._conversation() as conversation:
-            session = CliSession(conversation, self._files, login.user)
-            replica = Replica(name=self.host, cluster_id=self._cluster_id)
-            with self._gate(replica, login, self._clock.monotonic() + SECONDS):
-                _log_in(session, login, role, factor)
-            yield session
+
+    def _log_in(
+        self,
+        session: CliSession,
+        login: Login,
+        where: str,
+        role: Role = Role.CRYPTO_USER,
+        factor: SigningKey | None = None,
+        *,
+        everywhere: bool = False,
+    ) -> None:
+        """Send the password once, unless it was refused before; a refusal is recorded with `where`.
+
+        With `everywhere`, a refusal by one HSM of several counts too.
+
+        Raises:
+            PinRefused: the cluster refused it, or failed in a way that does not exclude this.
+        """
+        with self._gate(Replica(name=where, cluster_id=self._cluster_id), login, self._clock.monotonic() + SECONDS):
+            try:
+                session.log_in(login, role, factor)
+                if everywhere:
+                    session.check_logged_in()
+            except (Unreachable, UsageError):
+                raise
+            except HsmctlError as error:
+                why = f"{error.why}; attempts left: unknown"
+                raise PinRefused(f"user {login.user}", why, "check whether it is locked: hsmctl user list") from error
 
     def _run(self, words: str) -> CliAnswer:
         """Run a command without a login."""
@@ -178,21 +226,6 @@ class CliConsole:
         """The option that selects the cluster, if the host has configurations for several."""
         several = len(self._configuration.clusters) > 1 or self._environment
         return ("--cluster-id", self._cluster_id) if several else ()
-
-
-def _log_in(session: CliSession, login: Login, role: Role, factor: SigningKey | None) -> None:
-    """Send the password once.
-
-    Raises:
-        PinRefused: the cluster refused it, or failed in a way that does not exclude this.
-    """
-    try:
-        session.log_in(login, role, factor)
-    except (Unreachable, UsageError):
-        raise
-    except HsmctlError as error:
-        why = f"{error.why}; attempts left: unknown"
-        raise PinRefused(f"user {login.user}", why, "check whether it is locked: hsmctl user list") from error
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import printable
 from hsmctl.host.approval import Approval, SigningKey
@@ -50,6 +50,14 @@ class CliSession:
         token = self._files.fresh()
         signed: dict[str, Reply] = {**replies, SIGNED_TOKEN: lambda: self._signed(token, factor)}
         self._conversation.ask(f"{words} mfa-token-sign --token {token}", signed)
+
+    def check_logged_in(self) -> None:
+        """Check that every HSM has accepted the login; a login can succeed although one of them has refused it."""
+        try:
+            self._conversation.ask("key list --max-items 1")
+        except HsmctlError as error:
+            if "must be logged in" in error.why:
+                raise Denied("login", "at least one HSM has another password", "hsmctl user list") from error
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Create the user on every connected HSM that lacks it."""
@@ -124,13 +132,16 @@ class CliSession:
         """Set whether every connection needs a client certificate."""
         self._conversation.ask(f"cluster mtls set-enforcement --level {level}{self._approved(approval)}")
 
-    def keys(self, only: Mapping[str, str] | None = None) -> tuple[tuple[ReportedKey, ...], int | None]:
+    def keys(
+        self, only: Mapping[str, str] | None = None, *, verbose: bool = True
+    ) -> tuple[tuple[ReportedKey, ...], int | None]:
         """The keys that the user can see, and their number as the service reports it. No key is used.
 
         `only` filters by attributes, with cloudhsm-cli's names (`label`, `class`, `id` as `0x…`, `key-reference`).
+        Without `verbose` a key has only its reference and label.
         """
         filters = "".join(f" {_filter(name)}={_word(value)}" for name, value in (only or {}).items())
-        words = f"key list --verbose --max-items {_PAGE}" + (f" --filter{filters}" if filters else "")
+        words = f"key list{' --verbose' * verbose} --max-items {_PAGE}" + (f" --filter{filters}" if filters else "")
         pages, token = read.KeyPages(), ""
         while True:
             more = f" --starting-token {token}" if token else ""

@@ -43,6 +43,7 @@ exit 0""",
 )
 _CONFIGURE = ("sh", "-c", 'set -f; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 _CLOSE = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
+_FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path"')
 _KEY = ("sh", "-c", 'IFS= read -r path; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path"')
 _OPTIONS = frozenset(
     {"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"}
@@ -90,6 +91,7 @@ class HostClients:
                 ca_files={path: _read(files, path) for path in _ca_files(components)},
                 time=_moment(lines),
                 locked=next((" ".join(line[1:]) for line in lines if line[0] == "locked"), ""),
+                missing=frozenset(path for path in _certificate_files(components) if _is_missing(files, path)),
             )
 
     def read(self, host: str, path: str) -> str:
@@ -171,6 +173,16 @@ def _component(name: str, path: str, mode: int, encoded: str, version: str) -> C
 def _ca_files(components: Sequence[Component]) -> list[str]:
     found = [cluster.ca_file for each in components if each.configuration for cluster in each.configuration.clusters]
     return [path for path in dict.fromkeys(found) if path]
+
+
+def _certificate_files(components: Sequence[Component]) -> set[str]:
+    clusters = [cluster for each in components if each.configuration for cluster in each.configuration.clusters]
+    return {path for each in clusters for path in (each.client_certificate, each.client_key) if path}
+
+
+def _is_missing(files: HostFiles, path: str) -> bool:
+    """Whether there is no such file. One in a folder that only the application's user can enter may exist."""
+    return b"No such file" in files.run(_FIND, f"{path}\n".encode()).stderr
 
 
 def _read(files: HostFiles, path: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from hsmctl.aws.cluster import usual_address
 from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
@@ -104,7 +105,7 @@ def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
     options = raw.get("options", {})
     return ConfiguredCluster(
         cluster_id=str(raw.get("cluster_id", "")),
-        addresses=tuple(str(each["hostname"]) for each in servers if each.get("enable", True)),
+        addresses=tuple(usual_address(str(each["hostname"])) for each in servers if each.get("enable", True)),
         ca_file=str(raw.get("hsm_ca_file", "")),
         availability_check=not options.get("disable_key_availability_check", False),
         client_certificate=str(raw.get("client_cert_hsm_tls_path", "")),

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from hsmctl.aws.cluster import Hsm
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import shell_word
 
@@ -98,6 +99,8 @@ class ClientState:
     """The host's clock."""
     locked: str = ""
     """Why hsmctl cannot change the client's files; empty if it can."""
+    missing: frozenset[str] = frozenset()
+    """The client certificates and keys that a configuration names and that do not exist."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,10 +121,14 @@ class ExpectedClient:
 
     cluster_id: str
     hsm_type: str
-    addresses: Sequence[str]
-    """The addresses of the cluster's HSMs."""
+    hsms: Sequence[Hsm]
     trusted: Mapping[str, datetime | None]
     """The files on the host that hold the cluster's CA, with its expiry."""
+
+
+def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[str, ...]:
+    """The addresses that a configuration with these should have; one with IPv6 addresses keeps to IPv6."""
+    return tuple(address for hsm in hsms for address in hsm.addresses_for(configured))
 
 
 def check_client(state: ClientState, expected: ExpectedClient, now: datetime) -> tuple[ClientFinding, ...]:
@@ -155,11 +162,15 @@ def _component(state: ClientState, component: Component, expected: ExpectedClien
         yield what, FindingLevel.BAD, says, configure
         return
     retry = component.configuration.retry_mode or "standard"
-    yield "addresses", *_addresses(entry, expected.addresses), configure
+    yield "addresses", *_addresses(entry, expected_addresses(expected.hsms, entry.addresses)), configure
     yield "CA", *_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
     yield _availability_check(entry)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
     yield _file_mode(component)
+    if missing := [path for path in (entry.client_certificate, entry.client_key) if path in state.missing]:
+        fix = f"put the files there, or name others: {configure} --client-cert PATH --client-key PATH"
+        says = f"no such file: {', '.join(missing)}"
+        yield "client certificate", FindingLevel.BAD, says, fix if component.own_tool else configure
 
 
 _Result = tuple[str, FindingLevel, str, str]

@@ -9,7 +9,9 @@ import logging
 import os
 import resource
 import sys
+import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TextIO
 
@@ -24,7 +26,7 @@ from hsmctl.lab.client import (
 from hsmctl.lab.client.answer import CommandError, Data, SetupError, answer_text, setup_error_text, write_now
 from hsmctl.lab.client.command_parser import ParsedCommand, UsageMessage, help_for, parse, split
 from hsmctl.lab.client.command_table import WRAPPINGS
-from hsmctl.lab.client.configuration_file import Installation
+from hsmctl.lab.client.configuration_file import Installation, read
 from hsmctl.lab.client.connection import HsmConnection
 from hsmctl.lab.client.hsm_connections import Dial
 from hsmctl.lab.client.prompt import Prompt, standard
@@ -34,6 +36,11 @@ from hsmctl.lab.client.session import ToolSession
 PROMPT = "aws-cloudhsm > "
 USAGE = 2
 """clap's exit code for usage errors."""
+_PANIC = (
+    "thread 'CloudHSM Worker' panicked at 'failed to create appender: "
+    'Os {{ code: {code}, message: "{message}" }}\', rolling.rs:499:53\n'
+    "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n"
+)
 
 Handler = Callable[[ToolSession, ParsedCommand], Data]
 
@@ -189,14 +196,28 @@ def _cluster_id(words: Sequence[str]) -> str:
     raise UsageMessage(f"error: unexpected argument '{words[0]}' found\n\nUsage: cloudhsm-cli interactive [OPTIONS]")
 
 
+def _start_log(installation: Installation) -> None:
+    """Log where the configuration says. Like the real tool, print a panic and go on if that file cannot be written."""
+    settings: Mapping[str, str] = {}
+    with suppress(SetupError):
+        settings = read(installation.configuration("cli")).get("logging", {})
+    handler: logging.Handler = logging.StreamHandler()
+    try:
+        if settings.get("log_type") != "term":
+            handler = logging.FileHandler(settings.get("log_file") or installation.log("cli"))
+    except OSError as error:
+        write_now(sys.stderr, _PANIC.format(code=error.errno, message=error.strerror))
+    layout = "%(asctime)s %(levelname)-5s [%(process)d] ThreadId(1) [%(name)s] %(message)s"
+    logging.Formatter.converter = time.gmtime
+    logging.basicConfig(handlers=[handler], format=layout, datefmt="%Y-%m-%dT%H:%M:%S.000Z", level=logging.INFO)
+
+
 def main(words: list[str]) -> int:
     """Run the tool; `words` are the installation folder and the command line."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process holds passwords
     os.umask(0o077)
     installation = Installation(Path(words[0]))
-    logging.basicConfig(
-        filename=installation.log("cli"), format="%(asctime)s %(levelname)s %(name)s: %(message)s", level=logging.INFO
-    )
+    _start_log(installation)
     try:
         return Tool(installation, os.environ, standard(), sys.stderr).run(words[1:])
     except BrokenPipeError:  # the reader has closed the pipe

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
+from ipaddress import IPv6Address
 from typing import Any, NamedTuple
 
 from hsmctl.lab.client.answer import CommandError, SetupError
@@ -55,9 +56,11 @@ class ClusterConnections:
         """
         self.cluster = cluster
         self.hsms = _connect_all(dial, cluster.addresses, cluster, seconds)
-        if cluster.discovers:
-            others = [each for each in _members(self.hsms) if each not in cluster.addresses]
-            self.hsms += _connect_all(dial, others, cluster, seconds)
+        members = _members(self.hsms) if cluster.discovers else []
+        configured = {(_ipv4(host), port) for host, port in cluster.addresses}
+        self.hsms += _connect_all(dial, [each for each in members if each not in configured], cluster, seconds)
+        self.missing = len(set(members) - {(_ipv4(line.host), PORT) for line in self.hsms})
+        """How many HSMs of the cluster could not be reached at the start."""
         self.challenges: dict[str, str] = {}
         """The challenge of each HSM, by its address."""
         self.last_listing: tuple[object, dict[str, Any]] = (None, {})
@@ -204,6 +207,13 @@ def coverage(there: int, of: int) -> str:
 def common_value(values: Sequence[Any]) -> Any:  # noqa: ANN401 - JSON
     """The common value, or `inconsistent` if the values differ."""
     return values[0] if all(value == values[0] for value in values) else INCONSISTENT
+
+
+def _ipv4(host: str) -> str:
+    """The IPv4 address of an HSM. In the lab its IPv6 address is that one, mapped."""
+    with suppress(ValueError):
+        return str(IPv6Address(host).ipv4_mapped or host)
+    return host
 
 
 def _members(hsms: Sequence[HsmConnection]) -> list[tuple[str, int]]:

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import base64
 import json
+import logging
+import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -24,6 +26,8 @@ from hsmctl.lab.client.release import NEWEST, Release
 
 CONNECT_SECONDS = 5.0
 AVAILABILITY_SECONDS = 2.0
+
+_log = logging.getLogger(__name__)
 
 
 @dataclass(kw_only=True)
@@ -62,6 +66,11 @@ class ToolSession:
             self.forget(name)
         if name not in self._connected:
             self._connected[name] = ClusterConnections(wanted, self.dial, CONNECT_SECONDS)
+            _log.info("Connected to %d HSMs", len(self._connected[name].hsms))
+        if self._connected[name].missing and self.members_missing == "fail":
+            raise SetupError("Failed to connect to all HSMs of the cluster")
+        if self._connected[name].missing and self.members_missing == "hang":
+            threading.Event().wait()
         return self._connected[name]
 
     def connect_logged_in(self, asked: ParsedCommand) -> ClusterConnections:
@@ -153,6 +162,15 @@ class ToolSession:
     def availability_seconds(self) -> float:
         """The waiting time of a failed key availability check; the real client needs 87 s, the lab less."""
         return float(self._settings.get("availability_seconds", AVAILABILITY_SECONDS))
+
+    @property
+    def members_missing(self) -> str:
+        """What the tool does if it cannot reach every HSM, which AWS does not document.
+
+        By default it works with the others. With `fail` it does not start, with `hang` it waits without end, and with
+        `list` it shows the missing ones in hsm-info too.
+        """
+        return str(self._settings.get("members_missing", ""))
 
     @property
     def release(self) -> Release:

@@ -24,7 +24,10 @@ def activate(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def hsm_info(session: ToolSession, asked: ParsedCommand) -> Data:
     """Show hardware and firmware of every connected HSM."""
-    return {"hsms": [answer["info"] for answer in session.cluster(asked).ask_all("hsm info")]}
+    cluster = session.cluster(asked)
+    hsms = [answer["info"] for answer in cluster.ask_all("hsm info")]
+    missing = range(cluster.missing if session.members_missing == "list" else 0)
+    return {"hsms": [*hsms, *({**hsms[0], "serial-number": f"unknown-{number}"} for number in missing)]}
 
 
 def login(session: ToolSession, asked: ParsedCommand) -> Data:

@@ -13,6 +13,7 @@ from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels
 from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, document
+from hsmctl.sync.commands.each_hsm import check_each_hsm
 from hsmctl.sync.commands.run_check import checked, deep_nonce
 from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
 from hsmctl.sync.rules.comparison import Report
@@ -41,8 +42,9 @@ from hsmctl.sync.rules.comparison import Report
 )
 @click.option(
     "--via",
-    type=click.Choice(["control", "host", "login", LAB_NODE]),
-    help="Evidence: AWS (control), plus a client host (host), plus a crypto user (login); lab-node reads each lab HSM.",
+    type=click.Choice(["control", "host", "login", LAB_NODE, "each-hsm"]),
+    help="Evidence: AWS (control), plus a client host (host), plus a crypto user (login); lab-node reads each lab HSM; "
+    "each-hsm (experimental) reads each HSM through a client host.",
 )
 @click.option(
     "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
@@ -86,6 +88,8 @@ def check_sync(
     """
     replicas = any((names, deep, require, min_copies, then, keep))
     wanted = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=replicas)
+    if via == "each-hsm":
+        return check_each_hsm(session, cluster, wanted, deadline if typed("deadline") else None)
     if asked := levels(session, wanted):
         return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
     earlier = load(then) if then else None

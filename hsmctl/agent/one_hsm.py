@@ -1,0 +1,153 @@
+"""Runs cloudhsm-cli on a client host so that it reaches one HSM only. Linux, standard library.
+
+Arguments: the address of the HSM (empty for the whole cluster), configuration file, cluster id, seconds, command.
+
+The command gets its own network, in which only that address exists; this process relays its connections, and cannot
+read them. A changed configuration covers that of the host for the command alone. It and the log are in memory and end
+with the command. This is no security boundary. Reports are printed like log lines of cloudhsm-cli.
+"""
+
+import array
+import contextlib
+import ctypes
+import fcntl
+import json
+import os
+import signal
+import socket
+import struct
+import sys
+import threading
+from pathlib import Path
+from typing import NoReturn
+
+CONNECTED = "0000-00-00T00:00:00Z INFO hsmctl relay connected"
+NO_NAMESPACES = "Error: no namespaces"
+_PORT = 2223
+_NEW_MOUNTS, _NEW_USER, _NEW_NETWORK = 0x20000, 0x10000000, 0x40000000
+_MS_BIND, _MS_REC_PRIVATE, _MNT_DETACH = 0x1000, 0x44000, 2
+_SIOCSIFFLAGS, _SIOCSIFADDR, _SIOCSIFNETMASK = 0x8914, 0x8916, 0x891C
+_IP_FREEBIND, _PR_SET_PDEATHSIG = 15, 1
+
+
+def main(address: str, configuration: str, cluster_id: str, seconds: str, *command: str) -> NoReturn:
+    """Run the command, and end with it or after the seconds."""
+    here, there = socket.socketpair()
+    if not os.fork():
+        try:
+            _isolate(address, Path(configuration), cluster_id, there)
+        except OSError as error:
+            _fail(f"{NO_NAMESPACES}: {error}")
+        os.environ.pop("CLOUDHSM_CONFIG_FILENAME", None)
+        try:
+            os.execvp(command[0], command)  # noqa: S606 - cloudhsm-cli of the context
+        except OSError as error:
+            _fail(f"{command[0]}: {error.strerror}")
+    there.close()
+    signal.alarm(int(seconds))
+    for _, _, descriptors in here.recvmsg(1, socket.CMSG_LEN(4))[1]:
+        listener = socket.socket(_family(address), fileno=array.array("i", descriptors)[0])
+        threading.Thread(target=_relay, args=(listener, address), daemon=True).start()
+    os._exit(int(os.wait()[1] != 0))
+
+
+def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.socket) -> None:
+    """Enter the namespaces, and send the parent a socket that listens on the address there."""
+    user, group, wanted = os.getuid(), os.getgid(), _NEW_MOUNTS | _NEW_NETWORK * bool(address)
+    try:
+        _call("unshare", wanted)
+    except PermissionError:
+        _call("unshare", wanted | _NEW_USER)
+        for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
+            Path("/proc/self", name).write_text(text)
+    _call("mount", None, b"/", None, ctypes.c_ulong(_MS_REC_PRIVATE), None)
+    _mount_configuration(configuration.resolve(), cluster_id, address)
+    if address:
+        listener = _listen(address)
+        parent.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [listener.fileno()]))])
+    if os.environ.get("SUDO_UID") and not user:  # sudo is only for the namespaces
+        user, group = int(os.environ["SUDO_UID"]), int(os.environ["SUDO_GID"])
+        os.initgroups(os.environ["SUDO_USER"], group)
+        os.setgid(group)
+        os.setuid(user)
+    _call("prctl", _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+
+
+def _mount_configuration(path: Path, cluster_id: str, address: str) -> None:
+    """Cover the configuration with one for this cluster and address, without the key availability check."""
+    document = json.loads(path.read_bytes().decode())
+    clusters = document["clusters"]
+    document["clusters"] = [each for each in clusters if each["cluster"].get("cluster_id") == cluster_id] or clusters
+    cluster = document["clusters"][0]["cluster"]
+    cluster.setdefault("options", {})["disable_key_availability_check"] = True
+    if address:
+        cluster["servers"] = [{"hostname": address, "port": _PORT, "enable": True}]
+    original, folder = os.open(path, os.O_PATH), bytes(path.parent)
+    _call("mount", b"tmpfs", folder, b"tmpfs", ctypes.c_ulong(0), b"size=16m")
+    memory = os.open(folder, os.O_PATH)
+    os.set_inheritable(memory, True)  # noqa: FBT003 - takes no keywords
+    document.setdefault("logging", {}).update(log_type="file", log_file=f"/proc/self/fd/{memory}/log")
+    path.write_text(json.dumps(document))
+    path.chmod(0o644)
+    _call("mount", bytes(path), b"/proc/self/fd/%d" % original, None, ctypes.c_ulong(_MS_BIND), None)
+    _call("umount2", folder, _MNT_DETACH)
+
+
+def _listen(address: str) -> socket.socket:
+    """Give the new network's loopback the address, and listen on it."""
+    listener = socket.socket(_family(address))
+    packed = socket.inet_pton(listener.family, address)
+    fcntl.ioctl(listener, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", 1))
+    if listener.family == socket.AF_INET6:
+        fcntl.ioctl(listener, _SIOCSIFADDR, struct.pack("16sIi", packed, 128, socket.if_nametoindex("lo")))
+    else:
+        for request, value in ((_SIOCSIFADDR, packed), (_SIOCSIFNETMASK, b"\xff" * 4)):
+            fcntl.ioctl(listener, request, struct.pack("16sH2x4s16x", b"lo:1", socket.AF_INET, value))
+    listener.setsockopt(socket.SOL_IP, _IP_FREEBIND, 1)  # a new IPv6 address cannot be bound at once
+    listener.bind((address, _PORT))
+    listener.listen()
+    return listener
+
+
+def _relay(listener: socket.socket, address: str) -> None:
+    """Connect each connection of the command to the HSM, through the host's network."""
+    report = f"{CONNECTED}\n".encode()
+    while True:
+        near = listener.accept()[0]
+        try:
+            far = socket.create_connection((address, _PORT))
+        except OSError:
+            near.close()
+            continue
+        os.write(1, report)
+        report = b""
+        for source, target in ((near, far), (far, near)):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            threading.Thread(target=_copy, args=(source, target), daemon=True).start()
+
+
+def _copy(source: socket.socket, target: socket.socket) -> None:
+    with contextlib.suppress(OSError):
+        for data in iter(lambda: source.recv(65536), b""):
+            target.sendall(data)
+    with contextlib.suppress(OSError):
+        target.shutdown(socket.SHUT_WR)
+
+
+def _family(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def _call(name: str, *arguments: object) -> None:
+    """Call a function of the C library."""
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
+        raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
+
+
+def _fail(message: str) -> NoReturn:
+    os.write(2, f"{message}\n".encode())
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,171 @@
+"""Reads the HSMs of a real cluster one by one, through cloudhsm-cli on a client host. Experimental.
+
+The first failure ends all readings, and logins are made one at a time, so that at most one of them is refused.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.fanout import each, within
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.rules.comparison import Report, compare
+from hsmctl.sync.rules.confirmation import differing_replicas
+from hsmctl.sync.rules.each_hsm import Listing, contradiction, keys_of
+from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.replica import Inventory, Reading, Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.isolated_cli import IsolatedCli, ReadingSession
+
+_AT_ONCE = 6
+"""HSMs that are read at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
+_MOST_SINGLE_KEYS = 20
+"""If the attributes of more keys differ, an HSM lists those of all keys."""
+_AGAIN = "keys may have changed meanwhile; try again"
+_OTHERWISE = "if this happens again, this client cannot read single HSMs; use --via login"
+
+
+class EachHsmChecks(Service):
+    """Compares the keys of a cluster's HSMs, as a check of replicas does."""
+
+    def check(self, cluster: Cluster, host: str | None = None, *, seconds: float) -> Report:
+        """Read every ACTIVE HSM, and those that differ once more.
+
+        Raises:
+            HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
+        """
+        login = self.connection.checking_login()
+        if login is None:
+            raise UsageError("the context has no crypto user", "keys cannot be listed", "set user and password in it")
+        deadline = self.clock.monotonic() + seconds
+        report = within(
+            lambda: self._read(cluster, host, login, deadline),
+            "the client host",
+            clock=self.clock,
+            deadline=deadline + 1,
+        )
+        return self.use(ReplicaChecks).remembered(report)
+
+    def _read(self, cluster: Cluster, host: str | None, login: Login, deadline: float) -> Report:
+        hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
+        if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
+            raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
+        with self.connection.console.open(cluster.cluster_id, host) as console:
+            entry = console.configuration().of(cluster.cluster_id)
+            addresses = {hsm.hsm_id: hsm.addresses_for(entry.addresses if entry else ())[0] for hsm in hsms}
+            run = _Run(self, console.isolated([login]), login, addresses, deadline)
+            whole = run.whole_cluster(console.host)
+            listings = run.single_hsms(hsms)
+            if why := contradiction(whole, listings):
+                raise Unreachable("the readings contradict each other", why, _AGAIN)
+            columns = zip(hsms, keys_of(whole, listings), strict=True)
+            report = compare([self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, login) for hsm, keys in columns])
+            differing = sorted(differing_replicas(report))
+            for place, again in zip(differing, run.single_hsms([hsms[place] for place in differing]), strict=True):
+                if again != listings[place]:
+                    raise Unreachable(hsms[place].hsm_id, "its second reading differs from the first", _AGAIN)
+        listed = self.plane.clusters([cluster.cluster_id])
+        if {hsm.hsm_id for now in listed for hsm in now.active_hsms} != set(addresses):
+            raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
+        return replace(report, reads=1 + len(hsms) + len(differing))
+
+    def _reading(self, cluster: Cluster, hsm: Hsm, address: str, keys: tuple[Key, ...], login: Login) -> Reading:
+        replica = Replica(
+            name=hsm.hsm_id, group=hsm.zone, address=address, cluster_id=cluster.cluster_id, hsm_type=cluster.hsm_type
+        )
+        return Reading(replica, Ok(Inventory(keys=keys, taken_at=self.clock.now(), user=login.user)))
+
+
+class _Run:
+    """The readings of one check."""
+
+    def __init__(
+        self, checks: EachHsmChecks, cli: IsolatedCli, login: Login, addresses: Mapping[str, str], deadline: float
+    ) -> None:
+        self._clock = checks.clock
+        self._cli = cli
+        self._login = login
+        self._addresses = addresses
+        self._deadline = deadline
+        self._sessions = threading.Semaphore(_AT_ONCE)
+        self._logins = threading.Lock()
+        self._failures: list[HsmctlError] = []
+        self._differing: list[str] = []
+
+    def whole_cluster(self, host: str) -> Listing:
+        """Log in to the whole cluster and list its keys."""
+        with self._cli.open("", "", self._deadline) as session:
+            if len(session.serials) != len(self._addresses):
+                why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
+                raise Unreachable(host, why, f"hsmctl client check {shell_word(host)}")
+            session.log_in(self._login)
+            keys = _by_reference(session.keys())
+        self._differing = [reference for reference, key in keys.items() if key.differing]
+        return Listing(session.serials, keys)
+
+    def single_hsms(self, hsms: Sequence[Hsm]) -> list[Listing]:
+        """The listing of each HSM; raises the first failure."""
+        names = [hsm.hsm_id for hsm in hsms]
+        found = {}
+        for name, outcome in each(names, self._single_hsm, clock=self._clock, deadline=self._deadline):
+            if isinstance(outcome, Failed):
+                self._failures.append(outcome.error)
+                with self._logins:  # a login that is under way must be recorded before another check logs in
+                    raise self._failures[0]
+            found[name] = outcome.value
+        return [found[name] for name in names]
+
+    def _single_hsm(self, name: str) -> Listing:
+        with self._sessions:
+            self._stop_after_failure()
+            try:
+                with self._cli.open(name, self._addresses[name], self._deadline) as session:
+                    if len(session.serials) != 1:
+                        why = f"it lists {counted(len(session.serials), 'HSM')} although it reaches only one"
+                        raise Unreachable("cloudhsm-cli", why)
+                    self._log_in(name, session)
+                    return Listing(session.serials, self._keys(session))
+            except HsmctlError as error:
+                raise self._failed(name, error) from error
+
+    def _log_in(self, name: str, session: ReadingSession) -> None:
+        with self._logins:
+            self._stop_after_failure()
+            try:
+                session.log_in(self._login)
+            except HsmctlError as error:
+                raise self._failed(name, error) from error
+
+    def _keys(self, session: ReadingSession) -> Mapping[str, ReportedKey]:
+        """All references and labels, and the attributes of the keys that the cluster reports as differing."""
+        if len(self._differing) > _MOST_SINGLE_KEYS:
+            return _by_reference(session.keys())
+        keys = _by_reference(session.keys(verbose=False))
+        for reference in filter(keys.__contains__, self._differing):
+            del keys[reference]
+            keys |= _by_reference(session.keys({"key-reference": reference}))
+        return keys
+
+    def _failed(self, name: str, error: HsmctlError) -> HsmctlError:
+        """Record a failure, which stops the other readings, and return the first one."""
+        self._failures.append(Unreachable(name, str(error), error.hint if isinstance(error, Denied) else _OTHERWISE))
+        return self._failures[0]
+
+    def _stop_after_failure(self) -> None:
+        if self._failures:
+            raise self._failures[0]
+
+
+def _by_reference(keys: Sequence[ReportedKey]) -> dict[str, ReportedKey]:
+    return {key.reference: key for key in keys}
