@@ -66,6 +66,8 @@ class Playbook:
     """Readers that share connections while all preconditions are checked; the default are `readers`."""
     surroundings: Surroundings = field(default_factory=Surroundings)
     """What names mean in this process; `app/plans.py` sets it."""
+    afterwards: Callable[[Plan], None] = lambda _: None
+    """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
 
     def uses(self, operation: Operation) -> list[Uses]:
         """What the unfinished steps use."""
@@ -118,6 +120,7 @@ class OperationRun:
             news = yield from self._step(record, found)
             found.update(news)
         self._record("operation-finished", found=found)
+        self.playbook.afterwards(operation.plan)
         yield OperationFinished(operation.operation_id, found)
 
     def _step(self, record: StepRecord, found: StepResults) -> Generator[Event, None, StepResults]:

@@ -68,7 +68,7 @@ class ClusterChecks(Service):
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         report = self.check(cluster, levels, host, deadline)
-        now, seen = self.clock.now(), dict(seen_in(report))
+        now, seen = self.clock.now(), {**seen_in(report), CHECK: ()}
         notes = [listing_note(report.evidence, now)] if report.evidence.missing_keys else []
         if report.evidence.keys is not None:
             seen[LISTING] = ()

@@ -18,7 +18,11 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.json_encoding import encoded
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.base.text_format import counted
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.rules.past_check import Cell, PastCheck
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, CoverageFinding, EvidenceKind
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.token.rules.key import Identity, Key
@@ -51,20 +55,25 @@ class EvidenceFile:
     """Keys in the file: those that differ, or are still changing."""
 
 
-def write(file: Path, report: Report, made: EvidenceFacts, *, names: bool) -> EvidenceFile:
+def write(file: Path, report: Report | CoverageReport, made: EvidenceFacts, *, names: bool) -> EvidenceFile:
     """Write the file. `names` includes labels and ids of the keys.
 
     Raises:
         UsageError: the file exists.
         Denied: it cannot be written there.
     """
-    keys = list(_keys(report, names=names))
-    content = json.dumps(encoded(_document(report, made, keys)), indent=1).encode() + b"\n"
+    if isinstance(report, Report):
+        keys, found = list(_keys(report, names=names)), _comparison(report)
+    else:
+        keys, found = list(_reported_keys(report, names=names)), _coverage(report)
+    content = json.dumps(encoded(_document(found, made, keys)), indent=1).encode() + b"\n"
     write_output(file, EVIDENCE_FILE, content)
     return EvidenceFile(sha256=hashlib.sha256(content).hexdigest(), keys=len(keys))
 
 
-def _document(report: Report, made: EvidenceFacts, keys: Sequence[Mapping[str, object]]) -> Mapping[str, object]:
+def _document(
+    found: Mapping[str, object], made: EvidenceFacts, keys: Sequence[Mapping[str, object]]
+) -> Mapping[str, object]:
     return {
         "schema": _SCHEMA,
         "hsmctl": __version__,
@@ -72,13 +81,81 @@ def _document(report: Report, made: EvidenceFacts, keys: Sequence[Mapping[str, o
         "environment": made.environment,
         "region": made.region or None,
         "clusters": [_cluster(each) for each in made.clusters],
+        **found,
+        "keys": keys,
+        "history": [_past(check) for check in made.history],
+    }
+
+
+def _comparison(report: Report) -> Mapping[str, object]:
+    return {
         "verdict": report.verdict,
         "says": report.words,
         "reads": report.reads,
         "scope": {"visible": report.scope.visible, "total": report.scope.total, "full": report.scope.full},
         "replicas": [_replica(reading) for reading in report.readings],
-        "keys": keys,
-        "history": [_past(check) for check in made.history],
+    }
+
+
+def _coverage(report: CoverageReport) -> Mapping[str, object]:
+    """A real cluster's evidence. Sentences can name keys, users and hosts, so none is included."""
+    evidence = report.evidence
+    counts = evidence.series.get(KEY_METRIC, {})
+    total = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
+    return {
+        "verdict": report.verdict,
+        "says": f"{report.verdict}: {counted(len(report.problems), 'problem')}",
+        "reads": len(evidence.as_users),
+        "scope": {"visible": len(evidence.keys or ()), "total": total, "full": report.full_scope},
+        "connected": evidence.connected,
+        "replicas": [
+            {
+                "name": each.hsm_id,
+                "group": each.zone or None,
+                "address": None,
+                "keys": each.keys,
+                "error": None,
+                "users": each.users,
+                "key_counts": counts.get(each.hsm_id, ()),
+            }
+            for each in report.hsms
+        ],
+        "other_problems": [_located(each) for each in report.problems if each.kind is not EvidenceKind.KEY],
+    }
+
+
+def _reported_keys(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
+    """The keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
+    listed = {key.reference: key for key in report.evidence.keys or ()}
+    found = ((each, listed[reference]) for each in report.problems for reference in each.references)
+    for number, (finding, key) in enumerate(found, 1):
+        yield {
+            "key": number,
+            **({"label": key.label.encode(errors="replace"), "id": _key_id(key)} if names else {}),
+            "class": key.object_class,
+            "algorithm": key.key_type,
+            "cells": {name: Cell.MISSING if name in finding.hsms else Cell.UNPROVEN for name in report.evidence.active},
+            "drift": key.differing,
+            "held": {},
+            "reference": key.reference,
+            "coverage": key.coverage,
+            **_located(finding),
+            "evidence": [each for each in finding.clues if each.source in ("CloudWatch", "audit log")],
+        }
+
+
+def _key_id(key: ReportedKey) -> str:
+    return str(key.attributes.get("id", "")).removeprefix("0x")
+
+
+def _located(finding: CoverageFinding) -> Mapping[str, object]:
+    return {
+        "kind": finding.kind,
+        "cause": finding.cause or None,
+        "hsms": finding.hsms,
+        "candidates": finding.candidates,
+        "certainty": finding.certainty,
+        "since": finding.since,
     }
 
 

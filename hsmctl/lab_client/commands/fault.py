@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
 import click
 
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import age
@@ -18,6 +19,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.refused_logins import RefusedLogins
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.values import LabFault, LabFaultKind
 
@@ -109,7 +111,22 @@ def clear_fault(session: Session, fault_id: str | None, *, everything: bool) -> 
     if everything == (fault_id is not None):
         raise UsageError("lab fault clear", "give a fault id or --all, not both", "hsmctl lab fault list")
     cleared = session.without_context.use(LabProgram).clear(fault_id)
+    _recheck(session, cleared)
     return session.show_local(CLEAR, tuple(map(shown, cleared)), ContextKind.LAB)
+
+
+def _recheck(session: Session, cleared: Sequence[LabFault]) -> None:
+    """Clearing a fault is a repair: the problems that it caused are checked again."""
+    from hsmctl.access.recheck import EVERYTHING, Rechecks
+
+    with suppress(HsmctlError):  # the faults are cleared, whatever the checks can see
+        for fault in cleared:
+            if fault.name == "user-password":  # the password that was refused was right
+                session.without_context.use(RefusedLogins).reset(fault.user)
+    with suppress(HsmctlError):
+        lab = session.elsewhere("lab")
+        for cluster_id in lab.use(LabProgram).status().clusters if cleared else ():
+            lab.use(Rechecks).check(cluster_id, EVERYTHING)
 
 
 noun = Noun("fault", "Inject and clear faults.", list_faults, inject_fault, net_fault, clear_fault)

@@ -283,6 +283,8 @@ def of_journal(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterato
                 continue
         elif record.get("cluster") == cluster_id:
             says = str(record.get("what") or record.get("reason") or record["kind"])
+            if record["kind"] in ("hold-set", "hold-released"):
+                says = f"{record['kind'].replace('-', ' ')}: {says}"
         if says:
             yield _of_record(record, says, cluster_id, operation.caller if operation else "")
 

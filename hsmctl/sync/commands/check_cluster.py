@@ -155,7 +155,18 @@ def check_evidence(
     wanted: EvidenceOptions,
     seconds: float | None,
 ) -> int:
-    """Check a real cluster, print the result and return the exit code.
+    """Check a real cluster, print the result and return the exit code."""
+    found, report = checked_cluster(session, cluster, asked, wanted.client, seconds)
+    code = report.exit_code
+    if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
+        code = ExitCode.PARTIAL
+    return session.show(COVERAGE, _document(report, asked, session), region=found.region, code=code)
+
+
+def checked_cluster(
+    session: Session, cluster: str | None, asked: frozenset[EvidenceLevel], client: str | None, seconds: float | None
+) -> tuple[Cluster, CoverageReport]:
+    """Check a real cluster and record the result.
 
     Without `seconds` the limit allows for typing a password and for a client host that lists many keys.
 
@@ -166,15 +177,10 @@ def check_evidence(
     if seconds is None:
         with ended_after(_MOST_SECONDS):
             found = find_cluster(session, cluster)
-            report = connection.use(ClusterChecks).check_and_record(found, asked, wanted.client)
-    else:
-        until = connection.clock.monotonic() + seconds - session.age()
-        found = within(lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until)
-        report = connection.use(ClusterChecks).check_and_record(found, asked, wanted.client, until)
-    code = report.exit_code
-    if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
-        code = ExitCode.PARTIAL
-    return session.show(COVERAGE, _document(report, asked, session), region=found.region, code=code)
+            return found, connection.use(ClusterChecks).check_and_record(found, asked, client)
+    until = connection.clock.monotonic() + seconds - session.age()
+    found = within(lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until)
+    return found, connection.use(ClusterChecks).check_and_record(found, asked, client, until)
 
 
 def find_cluster(session: Session, cluster: str | None) -> Cluster:

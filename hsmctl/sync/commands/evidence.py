@@ -16,9 +16,12 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import verb
+from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, checked_cluster, levels
 from hsmctl.sync.commands.run_check import checked
+from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
@@ -53,31 +56,40 @@ class SyncEvidence:
     help="File to write. It must not exist.",
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
-@timeout_option("10s")
-def evidence_sync(session: Session, cluster: str | None, file: Path, deadline: float, *, with_names: bool) -> int:
+@click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="Evidence, as in sync check.")
+@timeout_option("10s", show_default="10s; 3m if a client host is asked")
+def evidence_sync(
+    session: Session, cluster: str | None, file: Path, via: str | None, deadline: float, *, with_names: bool
+) -> int:
     """Write a file for AWS Support: which keys differ on which HSM, the state of the cluster, and earlier checks.
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
-    clusters = _clusters(session, (deadline - session.age()) / 2)  # first, because a frozen HSM uses all the time
-    report = checked(session, cluster, (), deadline, spent=session.age())
-    found = write(file.absolute(), report, _facts(session, cluster, report, clusters), names=with_names)
+    report: Report | CoverageReport
+    if asked := levels(session, EvidenceOptions(via=via)):
+        one, report = checked_cluster(session, cluster, asked, None, deadline if typed("deadline") else None)
+        clusters = [one]
+    else:
+        known = _clusters(session, (deadline - session.age()) / 2)  # first, because a frozen HSM uses all the time
+        report = checked(session, cluster, (), deadline, spent=session.age())
+        ids = {reading.replica.cluster_id for reading in report.readings} | {cluster}
+        clusters = [each for each in known if each.cluster_id in ids]
+    found = write(file.absolute(), report, _facts(session, clusters), names=with_names)
     written = SyncEvidence(
         file=str(file), sha256=found.sha256, verdict=report.verdict, keys=found.keys, names=with_names
     )
     return session.show(EVIDENCE, written)
 
 
-def _facts(session: Session, cluster: str | None, report: Report, clusters: Sequence[Cluster]) -> EvidenceFacts:
+def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
     """The facts that the file contains besides the report."""
     connection = session.connection
     now = connection.clock.now()
-    cluster_ids = {reading.replica.cluster_id for reading in report.readings} | ({cluster} if cluster else set())
     return EvidenceFacts(
         at=now,
         environment=connection.context.kind,
         region=connection.context.region or "",
-        clusters=tuple(each for each in clusters if each.cluster_id in cluster_ids),
+        clusters=tuple(clusters),
         history=connection.history.checks(None, now - HISTORY),
     )
 
@@ -95,8 +107,8 @@ def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
 
 
 def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
-    names = "with labels and ids" if written.names else "without labels, ids and users"
-    yield f"{Mark.REPORTED.glyph} {written.file}: {written.verdict}, {counted(written.keys, 'key')}; {names}"
+    names = "with labels and ids" if written.names else "names redacted"
+    yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"
     yield f"  SHA-256 {written.sha256}"
 
 

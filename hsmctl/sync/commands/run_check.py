@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from datetime import datetime
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
+from hsmctl.state.io.history_file import History
+from hsmctl.state.rules.past_check import KEYS, KnownProblem
 from hsmctl.sync.commands.check_document import progress
+from hsmctl.sync.known_problems import remember
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.comparison_findings import comparison_findings
+from hsmctl.sync.rules.history import scope
+from hsmctl.sync.rules.known_problems import CHECK, keys_of
 from hsmctl.token.rules.replica import Reading, Replica
 
 
@@ -37,7 +44,18 @@ def checked(
         if session.out.interactive:
             session.out.say(progress(reading))
 
-    return connection.use(ReplicaChecks).check(replicas, seconds=left, nonce=nonce(), heard=heard)
+    report = connection.use(ReplicaChecks).check(replicas, seconds=left, nonce=nonce(), heard=heard)
+    if connection.in_lab and not names:
+        remember_comparison(connection.history, report, connection.context.user, connection.clock.now())
+    return report
+
+
+def remember_comparison(history: History, report: Report, user: str, now: datetime) -> None:
+    """Store the result of a comparison of all HSMs of one cluster, read one by one as this crypto user."""
+    if not report.unreadable and not report.unsettled:
+        found = tuple(comparison_findings(report, scope(report), user))
+        notes = [KnownProblem(CHECK, now, "")] if found else []
+        remember(history, scope(report), {KEYS: (), keys_of(user): found, CHECK: ()}, now, notes)
 
 
 def deep_nonce(session: Session, command: str, *, yes: bool) -> bytes:

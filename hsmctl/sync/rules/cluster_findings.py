@@ -66,7 +66,7 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             headline=f"Could not log in as {user}: {error.why or error.what}",
             effect="Its keys were not checked.",
         )
-        if isinstance(error, PinRefused):
+        if isinstance(error, PinRefused) or "login reset" in error.hint:
             says = "If the context has the right password, an HSM has another one."
             change = f"hsmctl user change-password {name} --cluster {cluster}"
             steps = (

@@ -27,6 +27,11 @@ class CountGaps:
     steady_since: datetime
     """No count has changed since then."""
 
+    @property
+    def at_once(self) -> bool:
+        """Whether no other gaps were seen just before these."""
+        return self.before is None or len(set(self.before.values())) == 1
+
     def fell(self, hsm_id: str) -> bool:
         """Whether the HSM's count went down when the gaps appeared."""
         return self.before is not None and self.counts[hsm_id] < self.before[hsm_id]

@@ -194,16 +194,19 @@ def _differing_value(key: ReportedKey) -> str:
 
 
 def _protect(found: CoverageFinding, evidence: ClusterEvidence, *wait: NextStep) -> tuple[NextStep, ...]:
+    reason = f"key {found.references[0]} differs between HSMs"
+    return protecting_steps(evidence.cluster_id, reason, *wait, held=evidence.on_hold)
+
+
+def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = False) -> tuple[NextStep, ...]:
     """The steps for a key that hsmctl does not repair, because that would change the key itself."""
-    cluster = evidence.cluster_id
-    reason = shell_word(f"key {found.references[0]} differs between HSMs")
     return (
         NextStep(
             StepAction.HOLD,
             "Block deletions",
             "Sets a hold: hsmctl will not remove HSMs or keys from this cluster.",
-            f"hsmctl sync hold set {cluster} --reason {reason}",
-            done=evidence.on_hold,
+            f"hsmctl sync hold set {cluster} --reason {shell_word(reason)}",
+            done=held,
         ),
         *wait,
         NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", f"hsmctl sync check {cluster}"),

@@ -114,6 +114,8 @@ class KeyLocator:
         if not evidence.sees_every_hsm:
             return deleted, behind | logged.failed, False
         by_counts = {hsm_id for hsm_id in behind if counts and counts.gaps[hsm_id] == self._missing}
+        if counts and len(by_counts) > 1 and not (evidence.sees_every_key or counts.at_once):
+            by_counts = set()  # gaps that appeared one after the other are likely to be those of several keys
         follows = evidence.sees_every_key and self._is_steady()
         if deleted:
             if deleted <= by_counts:
@@ -155,7 +157,7 @@ class KeyLocator:
             return Clue("The counts are equal", f"{says} Counts arrive minutes late, and gaps can cancel.", source)
         says = f"Token keys: {odd_ones(counts.counts)}."
         if counts.before is not None:
-            were = "were equal" if len(set(counts.before.values())) == 1 else "differed in another way"
+            were = "were equal" if counts.at_once else "differed in another way"
             says += f" They {were} before {minute(counts.since)}."
         if used is None:
             return Clue("The counts point to other keys", f"{says} This key does not explain that.", source)

@@ -9,7 +9,9 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.base.evidence import Grade
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.json_encoding import encoded
+from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
 from hsmctl.sync.rules.cluster_evidence import (
     Certainty,
@@ -26,6 +28,8 @@ from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""
+CLIENT, LOGIN = "client", "login"
+"""The first words of the subjects of a client host and of a password."""
 CHECK, LISTING = "check", "listing"
 """Subjects of notes, which are no problems: when the problems of a whole check were last stored, and when checks listed
 the same missing keys."""
@@ -45,7 +49,12 @@ def keys_of(user: str) -> str:
 
 def login_of(user: str) -> str:
     """The subject of a crypto user's password."""
-    return f"login of {user}"
+    return f"{LOGIN} of {user}"
+
+
+def of_client(host: str, findings: Sequence[ClientFinding]) -> Seen:
+    """What a check of a client host says about it."""
+    return {f"{CLIENT} {host}": [f"client {host}: {each.says}" for each in findings if each.level is FindingLevel.BAD]}
 
 
 def seen_in(report: CoverageReport) -> Seen:
@@ -82,7 +91,7 @@ def subject_of(finding: CoverageFinding) -> str:
 
 def is_stored(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
     """Whether the problems of a check were stored one by one. Then those count, and not its verdict."""
-    return any(each.subject == CHECK and each.at == checked_at for each in known)
+    return any(each.subject == CHECK and each.at >= checked_at for each in known)
 
 
 def to_store(seen: Seen, known: Sequence[KnownProblem], now: datetime) -> Iterator[KnownProblem]:

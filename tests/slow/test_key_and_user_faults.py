@@ -1,0 +1,105 @@
+"""Each key and user fault is one problem in every command, its steps work as printed, and a repair clears it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.forked_runs import ANY, Operator, data, hsmctl, own_lab, shell
+
+pytestmark = pytest.mark.slow
+KEY = "pin-block-004"
+KEY_FAULTS = ("key-missing", "key-sole", "key-different", "key-attribute")
+USER_FAULTS = {
+    "user-missing": "spare_cu",
+    "user-locked": "ops_cu",
+    "user-role": "spare_cu",
+    "user-password": "ops_cu",
+    "user-mfa": "spare_cu",
+    "user-quorum": "alice",
+}
+"""The user of each fault; ops_cu is the one that lists the keys."""
+
+
+@pytest.fixture(scope="module")
+def hsms() -> Iterator[list[str]]:
+    with own_lab("--hsms 3 --azs 3 --delay 0 --seed-keys 8"):
+        hsmctl("--lab user create spare_cu --role crypto-user", operator=operator())
+        hsmctl("--lab user create alice --role admin", operator=operator())
+        shell("umask 077; openssl genrsa -out alice.pem 2048")
+        yield hsmctl("--lab hsm list -o name").out.split()
+
+
+def operator() -> Operator:
+    """Gives every new user the password of ops_cu."""
+    admin, user = (Path("lab/secrets", name).read_text().strip() for name in ("admin", "ops_cu"))
+    return Operator({"of admin": admin, "": user}, confirms=True)
+
+
+def others() -> dict[str, list[str]]:
+    """The problems with keys and users that each other command shows."""
+    findings = data("--lab status", "clusters[0].findings[?topic=='keys' || topic=='users']", ANY)
+    posture = data("--lab posture check --rule AV-03 --rule US-05", "rules[].observations[]", ANY)
+    return {
+        "status": [each["says"] for each in findings if each["severity"] != "ok"],
+        "posture": [each["says"] for each in posture if each["outcome"] in ("broken", "unknown")],
+    }
+
+
+def the_problem() -> dict[str, Any]:
+    (found,) = data("--lab sync check", "findings", (1, 6))
+    assert others() == {"status": [found["headline"]], "posture": [found["headline"]]}
+    assert found["headline"] in hsmctl("--lab status -o nagios", (1, 2, 3)).out
+    assert found["headline"] in hsmctl("--lab sync watch --via login --count 1 --timeout 60s", (1, 6)).out
+    assert (bool(found["since"]), bool(found["effect"])) == (True, True)
+    return found
+
+
+def run(step: dict[str, Any], codes: tuple[int, ...] = (0,)) -> None:
+    hsmctl(step["command"].removeprefix("hsmctl "), codes, operator=operator())
+
+
+def assert_green() -> None:
+    """`sync check` comes last, so the repair itself must have cleared the problem."""
+    assert others() == {"status": [], "posture": []}
+    for command in ("status", "status -o nagios", "user list", "sync check", "sync check --via lab-node"):
+        hsmctl(f"--lab {command}")
+
+
+@pytest.mark.parametrize("fault", KEY_FAULTS)
+def test_a_key_fault(fault: str, hsms: list[str]) -> None:
+    hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --key {KEY}")
+    (oracle,) = data("--lab sync check --via lab-node", "differences[].cells", (1,))
+    assert len(others()["status"]) == 1
+    found = the_problem()
+    assert found["hsms"] == sorted(hsm for hsm, cell in oracle.items() if cell == "missing")
+    steps = {each["action"]: each for each in found["next_steps"]}
+    if "repair" in steps:
+        run(steps["repair"])
+    else:
+        run(steps["hold"])
+        run(steps["check"], (1,))
+        run(steps["evidence"])
+        assert not any(name in Path("case.json").read_text() for name in (KEY, "ops_cu", "app1"))
+        Path("case.json").unlink()
+        hsmctl("lab fault clear --all")
+    run(steps["release"])
+    assert_green()
+    hsmctl("lab fault clear --all")
+
+
+@pytest.mark.parametrize("repaired", [False, True], ids=["cleared", "repaired"])
+@pytest.mark.parametrize("fault", USER_FAULTS)
+def test_a_user_fault(fault: str, hsms: list[str], *, repaired: bool) -> None:
+    hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --user {USER_FAULTS[fault]}")
+    found = the_problem()
+    assert found["hsms"] == ([hsms[1]] if fault == "user-missing" else [])
+    if repaired:
+        for step in found["next_steps"][: 1 if fault == "user-role" else None]:
+            run(step)
+    else:
+        hsmctl("lab fault clear --all")
+    assert_green()
+    hsmctl("lab fault clear --all")
