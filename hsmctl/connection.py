@@ -392,6 +392,14 @@ class Connection:
         user, source = self.context.user, self.context.password
         return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user))) if user and source else None
 
+    def further_logins(self) -> tuple[Login, ...]:
+        """The other crypto users whose keys a sync check lists."""
+        return tuple(
+            _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user)))
+            for user, source in self.context.crypto_users.items()
+            if user.lower() != self.context.user.lower()
+        )
+
     def secret(self, source: Source, prompt: Prompt) -> Secret:
         """The secret from its source, read once in a run."""
         return self.passwords.of(source, prompt, self._asker(source))

@@ -54,7 +54,9 @@ class Rechecks(Service):
         known = recall(self.connection.history, cluster_id)
         wrong = {each.subject for each in known if each.says}
         wanted = {each.partition(" ")[0] for each in wrong}.intersection(subjects)
-        may_log_in = logged_in or is_stored(self.context.password)
+        may_log_in = (logged_in or is_stored(self.context.password)) and all(
+            map(is_stored, self.context.crypto_users.values())
+        )
         try:
             again = LOGIN in subjects and may_log_in and self._last_check_was_incomplete(cluster_id, known)
             if not wanted and not again:
@@ -69,7 +71,7 @@ class Rechecks(Service):
                 checks.check_and_record(cluster, levels, deadline=deadline)
             elif wanted - {CLIENT}:
                 levels -= set() if may_log_in and wanted & {KEYS, LOGIN} else {EvidenceLevel.LOGIN}
-                seen = seen_in(checks.check(cluster, levels, deadline=deadline))
+                seen = seen_in(checks.check(cluster, levels, deadline=deadline, every_user=True))
                 remember(self.connection.history, cluster_id, seen, self.clock.now())
         except HsmctlError as error:
             _logger.info("the known problems of %s were not checked again: %s", cluster_id, error)

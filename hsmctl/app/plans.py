@@ -41,7 +41,13 @@ def playbook_of(connection: Connection, noun: str) -> Playbook:
         raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
     module, name = _PLAYBOOKS[noun]
     found: Playbook = connection.use(getattr(import_module(module), name)).playbook()
-    return replace(found, surroundings=connection.surroundings)
+    return replace(found, surroundings=connection.surroundings, afterwards=partial(_recheck, connection))
+
+
+def _recheck(connection: Connection, plan: Plan) -> None:
+    from hsmctl.access.recheck import Rechecks
+
+    connection.use(Rechecks).after(plan)
 
 
 def read_ahead(connection: Connection) -> None:

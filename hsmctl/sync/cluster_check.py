@@ -67,7 +67,7 @@ class ClusterChecks(Service):
         deadline: float | None = None,
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
-        report = self.check(cluster, levels, host, deadline)
+        report = self.check(cluster, levels, host, deadline, every_user=True)
         now, seen = self.clock.now(), {**seen_in(report), CHECK: ()}
         notes = [listing_note(report.evidence, now)] if report.evidence.missing_keys else []
         if report.evidence.keys is not None:
@@ -88,11 +88,14 @@ class ClusterChecks(Service):
         host: str | None = None,
         deadline: float | None = None,
         metrics: RecentMetrics | None = None,
+        *,
+        every_user: bool = False,
     ) -> CoverageReport:
         """Check a cluster with these levels of evidence.
 
         With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
-        the report uses the other. Checks of several clusters can share their `metrics`.
+        the report uses the other. Checks of several clusters can share their `metrics`. With `every_user`, the keys of
+        the context's further crypto users are listed too.
 
         Raises:
             Unreachable: nothing answered by the deadline.
@@ -111,7 +114,9 @@ class ClusterChecks(Service):
         if EvidenceLevel.CONTROL in levels:
             parts[EvidenceLevel.CONTROL] = lambda: _with_counts(evidence, metrics, self.clock.now())
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
-            parts[EvidenceLevel.HOST] = lambda: self._host(evidence, levels, host, has_anchors=anchors)
+            parts[EvidenceLevel.HOST] = lambda: self._host(
+                evidence, levels, host, has_anchors=anchors, every_user=every_user
+            )
         found = _joined(evidence, self._read(parts, deadline and self._earlier(deadline)))
         if EvidenceLevel.CONTROL in levels and _seems_silent(found):
             found = self._more(lambda known: _with_health(known, metrics), found, deadline)
@@ -203,20 +208,31 @@ class ClusterChecks(Service):
             return _failed(evidence, EvidenceLevel.LOGIN, error)
 
     def _host(
-        self, evidence: ClusterEvidence, levels: frozenset[EvidenceLevel], host: str | None, *, has_anchors: bool
+        self,
+        evidence: ClusterEvidence,
+        levels: frozenset[EvidenceLevel],
+        host: str | None,
+        *,
+        has_anchors: bool,
+        every_user: bool,
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted."""
         try:
             with self.connection.console.open(evidence.cluster_id, host) as console:
                 evidence = _reported(evidence, console, anchors=has_anchors)
-                return self._keys(evidence, console, anchors=has_anchors) if EvidenceLevel.LOGIN in levels else evidence
+                if EvidenceLevel.LOGIN not in levels:
+                    return evidence
+                return self._keys(evidence, console, anchors=has_anchors, every_user=every_user)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.HOST, error)
 
-    def _keys(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
+    def _keys(
+        self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool, every_user: bool
+    ) -> ClusterEvidence:
         """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
         try:
-            for login in filter(None, [self.connection.checking_login()]):
+            first = self.connection.checking_login()
+            for login in filter(None, (first, *(self.connection.further_logins() if every_user else ()))):
                 try:
                     with console.login(login, Role.CRYPTO_USER) as session:
                         evidence = _with_keys(evidence, login.user, *session.keys())

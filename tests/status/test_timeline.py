@@ -98,10 +98,15 @@ def test_operations_of_hsmctl_are_events(tmp_path: Path) -> None:
     assert isinstance(
         list(connection.operations.apply(plan, playbook_of(connection, plan.noun)))[-1], OperationFinished
     )
-    connection.use(ClusterHolds).put(CLUSTER, "hold set: the last copy")
+    connection.use(ClusterHolds).put(CLUSTER, "the last copy")
     told = [each.says for each in collected(world).happenings]
     title = f"add 1 HSM to {CLUSTER}"
-    assert [f"started: {title}", "done: create an HSM in eu-central-1a", f"finished: {title}", "hold set: the last copy"] == told
+    assert [
+        f"started: {title}",
+        "done: create an HSM in eu-central-1a",
+        f"finished: {title}",
+        "hold set: the last copy",
+    ] == told
 
 
 def test_a_plan_warns_about_recent_changes_by_others() -> None:

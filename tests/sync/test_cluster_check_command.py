@@ -6,6 +6,7 @@ import json
 import threading
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 from support.command_run import Ran, hsmctl
@@ -229,3 +230,55 @@ def test_a_watch_judges_a_real_cluster_as_a_check_does() -> None:
         ("finding", "user crypto_user", "drift"),
     ]
     assert "×" in hsmctl(made, "sync", "watch", "--count", "1", "-o", "table", context=PROD).out
+
+
+def lost_key() -> World:
+    made = world()
+    made.consoles.cluster.keys = (replace(keys(1)[0], coverage="inconsistent"), *keys(5)[1:])
+    made.estate.keys = {HSMS[0]: [5.0] * 30, HSMS[1]: [4.0] * 30, HSMS[2]: [5.0] * 30}
+    return made
+
+
+def problems(made: World) -> list[str]:
+    """What `status` says is wrong with keys and users."""
+    (row,) = hsmctl(made, "status", "-o", "json", context=PROD).document["data"]["clusters"]
+    return [each["says"] for each in row["findings"] if each["topic"] in ("keys", "users") and each["severity"] != "ok"]
+
+
+def test_a_missing_key_is_one_problem_and_certain_after_15_minutes() -> None:
+    made, probably = lost_key(), f"Key key-0 is missing, probably on {HSMS[1]}"
+    assert check(made).out.startswith(f"× {probably}\n")
+    assert problems(made) == [probably]
+    made.clock.sleep(16 * 60)
+    assert check(made).out.startswith(f"× Key key-0 is missing on {HSMS[1]}\n")
+    made.consoles.cluster.keys, made.estate.keys = keys(5), {}
+    assert (check(made, "--via", "host").code, len(problems(made))) == (ExitCode.OK, 1)
+    assert (check(made).code, problems(made)) == (ExitCode.OK, [])
+
+
+def test_the_keys_of_further_crypto_users_are_listed_once() -> None:
+    made = lost_key()
+    for users in made.consoles.cluster.users.values():
+        users["app_pay"] = users["crypto_user"]
+    context = replace(PROD, crypto_users={"app_pay": Source(SourceKind.PROMPT)})
+    told = hsmctl(made, "sync", "check", "-o", "json", context=context).document["data"]
+    assert (told["as_users"], told["keys"], told["full_scope"]) == (["crypto_user", "app_pay"], 5, True)
+    assert len(told["findings"]) == 1
+
+
+def test_a_repair_clears_its_problem(tmp_path: Path) -> None:
+    made = world()
+    users = made.consoles.cluster.users[HSMS[0]]
+    users["crypto_user"] = replace(users["crypto_user"], failures=5)
+    check(made)
+    assert problems(made) == ["User crypto_user is locked on some HSM"]
+    assert hsmctl(made, "user", "unlock", "crypto_user", folder=tmp_path).code == ExitCode.OK
+    assert problems(made) == []
+
+
+def test_the_evidence_of_a_real_cluster_has_the_hsm_and_no_names(tmp_path: Path) -> None:
+    file = tmp_path / "case.json"
+    assert hsmctl(lost_key(), "sync", "evidence", "--out", str(file), context=PROD).code == ExitCode.OK
+    (key,) = json.loads(file.read_text())["keys"]
+    assert (key["hsms"], key["certainty"]) == ([HSMS[1]], "probable")
+    assert not any(name in file.read_text() for name in ("key-0", "crypto_user", "app1"))
