@@ -394,10 +394,12 @@ class Connection:
 
     def further_logins(self) -> tuple[Login, ...]:
         """The other crypto users whose keys a sync check lists."""
+        users = dict.fromkeys(user.lower() for user in self.context.crypto_users)
+        sources = {user: self.context.passwords.get(user, Source(SourceKind.PROMPT)) for user in users}
         return tuple(
             _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user)))
-            for user, source in self.context.crypto_users.items()
-            if user.lower() != self.context.user.lower()
+            for user, source in sources.items()
+            if user != self.context.user.lower()
         )
 
     def secret(self, source: Source, prompt: Prompt) -> Secret:

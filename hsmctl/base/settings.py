@@ -47,8 +47,8 @@ class Context:
     password: Source | None = None
     passwords: Mapping[str, Source] = field(default_factory=dict)
     """Where the passwords of admins and other users are kept, by user name in lower case."""
-    crypto_users: Mapping[str, Source] = field(default_factory=dict)
-    """The passwords of further crypto users, by name. A sync check lists their keys too."""
+    crypto_users: tuple[str, ...] = ()
+    """Further crypto users whose keys a sync check lists; `passwords` has their passwords."""
     customer_ca: Path | None = None
     hardware_roots: tuple[Path, ...] = ()
     """PEM files of the AWS root and the manufacturer root certificates, which verify the certificates of HSMs."""

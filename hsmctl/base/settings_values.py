@@ -208,10 +208,6 @@ def _sources(raw: object, what: str, path: Path) -> Mapping[str, Source]:
     return {user.lower(): _source(each, f"{what}.{user}", path) for user, each in table(raw, what, path).items()}
 
 
-def _sources(raw: object, what: str, path: Path) -> Mapping[str, Source]:
-    return {name: _source(value, f"{what}.{name}", path) for name, value in table(raw, what, path).items()}
-
-
 def _file_source(raw: object, what: str, path: Path) -> Source:
     return Source(SourceKind.FILE, (_module(raw, what, path),))
 
@@ -229,7 +225,7 @@ _KEYS: Mapping[str, _Parser] = {
     "user": _string,
     "password": _source,
     "passwords": _sources,
-    "crypto_users": _sources,
+    "crypto_users": _strings,
     "customer_ca": _path,
     "hardware_roots": _paths,
     "subnets": _string_map,

@@ -41,7 +41,6 @@ from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_verdict import judge as judge_evidence
 
 _REGION_SECONDS = 15.0
 _KEY_SECONDS = 30.0
@@ -181,7 +180,7 @@ class PostureChecks(Service):
     def _of_cluster(self, cluster: Cluster) -> Mapping[str, Callable[[], object]]:
         """How each fact about a cluster is read."""
         return {
-            "policies": lambda: judge_evidence(self.use(ClusterChecks).policies(cluster, may_prompt=False)),
+            "policies": lambda: self.use(ClusterChecks).check_policies(cluster),
             "network": lambda: self._network_access(cluster),
             "sharing": lambda: self._sharing(cluster),
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),

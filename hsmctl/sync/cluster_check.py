@@ -175,6 +175,13 @@ class ClusterChecks(Service):
                 _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
         return replace(evidence, logs=dict(sorted(logs.items())))
 
+    def check_policies(self, cluster: Cluster) -> CoverageReport:
+        """Judge users and policies without asking for a password, and store their problems for the other commands."""
+        history, report = self.connection.history, judge(self.policies(cluster, may_prompt=False))
+        report = dated(report, recall(history, cluster.cluster_id), self.clock.now())
+        remember(history, cluster.cluster_id, seen_in(report), self.clock.now())
+        return report
+
     def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
 

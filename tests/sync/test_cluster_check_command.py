@@ -260,7 +260,7 @@ def test_the_keys_of_further_crypto_users_are_listed_once() -> None:
     made = lost_key()
     for users in made.consoles.cluster.users.values():
         users["app_pay"] = users["crypto_user"]
-    context = replace(PROD, crypto_users={"app_pay": Source(SourceKind.PROMPT)})
+    context = replace(PROD, crypto_users=("app_pay",))
     told = hsmctl(made, "sync", "check", "-o", "json", context=context).document["data"]
     assert (told["as_users"], told["keys"], told["full_scope"]) == (["crypto_user", "app_pay"], 5, True)
     assert len(told["findings"]) == 1

@@ -163,8 +163,7 @@ class ContextDetails:
     user: str | None
     password: str | None
     """Source of the password, never the password."""
-    crypto_users: Mapping[str, str | None]
-    """The same for further crypto users, by name."""
+    crypto_users: tuple[str, ...]
     customer_ca: str | None
     hardware_roots: tuple[str, ...]
     subnets: Mapping[str, str]
@@ -201,7 +200,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         clusters=context.clusters,
         user=context.user or None,
         password=_place(context.password),
-        crypto_users={user: _place(source) for user, source in context.crypto_users.items()},
+        crypto_users=context.crypto_users,
         customer_ca=str(context.customer_ca) if context.customer_ca else None,
         hardware_roots=tuple(map(str, context.hardware_roots)),
         subnets=context.subnets,
@@ -290,7 +289,7 @@ EXAMPLE = """\
 # user = "ops_check"                    # crypto user that reads the keys
 # password = { keyring = ["hsmctl", "ops_check"] }
 #            # or { prompt = true }, { file = "…" }, { fd = 3 }, { command = ["pass", "hsm/ops_check"] }
-# crypto_users = { app_pay = { file = "app_pay.pin" } }  # sync check lists their keys too
+# crypto_users = ["app_pay"]            # sync check lists their keys too; see passwords
 # customer_ca = "customerCA.crt"
 # deep_allow = ["app-*"]                # labels of the keys that sync check --deep may use
 # canary = true                         # sync canary may create keys, as a user without other keys

@@ -96,30 +96,34 @@ def is_stored(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
 
 def to_store(seen: Seen, known: Sequence[KnownProblem], now: datetime) -> Iterator[KnownProblem]:
     """The problems as they are stored."""
-    first_seen = _first_seen(known)
+    earlier = _by_identity(known)
     for subject, found in seen.items():
         for each in found[:_MOST]:
             if isinstance(each, str):
                 yield KnownProblem(subject, now, each)
             else:
-                yield KnownProblem(subject, now, each.sentence, encoded(_dated(each, first_seen, now)))
+                yield KnownProblem(subject, now, each.sentence, encoded(_dated(each, earlier, now)))
         if more := len(found[_MOST:]):
             yield KnownProblem(subject, now, f"{more:,} more problems with {subject}")
 
 
 def dated(report: CoverageReport, known: Sequence[KnownProblem], now: datetime) -> CoverageReport:
     """The report, with each problem as old as the first check that found it, unless its evidence is older."""
-    first_seen = _first_seen(known)
-    found = (_dated(each, first_seen, now) if is_kept(each) else each for each in report.findings)
+    earlier = _by_identity(known)
+    found = (_dated(each, earlier, now) if is_kept(each) else each for each in report.findings)
     return replace(report, findings=tuple(found))
 
 
-def _first_seen(known: Sequence[KnownProblem]) -> Mapping[object, datetime]:
-    return {found.identity: found.since or each.at for each in known if (found := stored_finding(each))}
+def _by_identity(known: Sequence[KnownProblem]) -> Mapping[object, CoverageFinding]:
+    return {found.identity: found for found in map(stored_finding, known) if found}
 
 
-def _dated(finding: CoverageFinding, first_seen: Mapping[object, datetime], now: datetime) -> CoverageFinding:
-    return replace(finding, since=min(finding.since or now, first_seen.get(finding.identity, now)))
+def _dated(finding: CoverageFinding, known: Mapping[object, CoverageFinding], now: datetime) -> CoverageFinding:
+    """The finding with its first time. A command that only lists users keeps the HSM that a check has named."""
+    earlier = known.get(finding.identity, finding)
+    if finding.kind is EvidenceKind.USER and finding.says == earlier.says and not finding.clues[1:]:
+        finding = replace(earlier, effect=finding.effect)
+    return replace(finding, since=min(finding.since or now, earlier.since or now))
 
 
 def listed_at(evidence: ClusterEvidence, known: Sequence[KnownProblem]) -> tuple[datetime, ...]:
