@@ -19,6 +19,7 @@ from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
+from hsmctl.sync.key_coverage import KeyCoverage
 from hsmctl.sync.rules.comparison import Report, compare
 from hsmctl.sync.rules.confirmation import (
     GRACE,
@@ -33,6 +34,7 @@ from hsmctl.sync.rules.confirmation import (
 from hsmctl.sync.rules.history import past, scope
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.proof import NONCE_BYTES, USED, USES_PER_SECOND, ProofPermission, refusals, refused, usable
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.signature_checks import Signatures
@@ -158,7 +160,10 @@ class ReplicaChecks(Service):
         if self.permission.everything:
             return token.prove(nonce)
         untouched = token.prove(nonce, only=())
-        why = refusals(replica, untouched, self.permission, _verifier().certify)
+        free = frozenset[Identity]()
+        if "cloudhsm" in replica.address:
+            free = self.use(KeyCoverage).without_quorum(replica, self.connection.login(replica), usable(untouched))
+        why = refusals(replica, untouched, self.permission, _verifier().certify, free)
         allowed = usable(untouched) - set(why)
         needed = len(allowed) / USES_PER_SECOND
         if self.clock.monotonic() + needed > deadline:

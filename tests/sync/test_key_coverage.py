@@ -83,6 +83,20 @@ def test_public_keys_of_other_users_do_not_stop_a_canary(world: World, tmp_path:
     assert hsmctl(world, "sync", "canary", context=CONTEXT, folder=tmp_path).code == ExitCode.OK
 
 
+@pytest.mark.parametrize(("approvals", "used"), [(0, True), (1, True), (2, False), (None, False)])
+def test_a_deep_diff_uses_a_key_of_cloudhsm_only_if_it_needs_no_quorum(
+    world: World, approvals: int | None, used: bool
+) -> None:
+    key = replace(aes("data"), material=None)
+    world.tokens.held = {"prod": [key], "onprem": [key]}
+    listed = ReportedKey(reference="0x1", label="data", object_class="secret-key", use_quorum=approvals)
+    world.consoles.cluster.keys = (listed,)
+    tokens = (replace(LIBRARY, module="/opt/cloudhsm/lib.so"), TokenEntry(name="onprem", module="/usr/lib/p11.so"))
+    context = replace(CONTEXT, tokens=tokens, deep_allow=("data",))
+    ran = hsmctl(world, "sync", "diff", "prod", "onprem", "--deep", "--yes", context=context)
+    assert (("prod", b"data") in world.tokens.used, "1 key the same" in ran.out) == (used, used), ran.out + ran.err
+
+
 def test_the_old_key_is_not_disabled_without_evidence_for_the_new_one(world: World) -> None:
     key = aes("new")
     world.tokens.held["prod"].append(key)

@@ -138,6 +138,11 @@ class CliConsole:
             self._log_in(session, login, self.host, role, factor)
             yield session
 
+    def join(self, session: CliSession, login: Login, role: Role) -> None:
+        """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
+        self._check_user(login, role, None)
+        self._log_in(session, login, self.host, role, joining=True)
+
     def isolated(self, logins: Sequence[Login]) -> IsolatedCli:
         """cloudhsm-cli for reading single HSMs as these crypto users.
 
@@ -170,17 +175,19 @@ class CliConsole:
         factor: SigningKey | None = None,
         *,
         everywhere: bool = False,
+        joining: bool = False,
     ) -> None:
         """Send the password once, unless it was refused before; a refusal is recorded with `where`.
 
-        With `everywhere`, a refusal by one HSM of several counts too.
+        With `everywhere`, a refusal by one HSM of several counts too. A session that is `joining` was started for
+        another cluster.
 
         Raises:
             PinRefused: the cluster refused it, or failed in a way that does not exclude this.
         """
         with self._gate(Replica(name=where, cluster_id=self._cluster_id), login, self._clock.monotonic() + SECONDS):
             try:
-                session.log_in(login, role, factor)
+                session.log_in(login, role, factor, self._cluster_id if joining else "")
                 if everywhere:
                     session.check_logged_in()
             except (Unreachable, UsageError):

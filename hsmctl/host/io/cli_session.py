@@ -41,9 +41,10 @@ class CliSession:
         self._files = files
         self._user = user
 
-    def log_in(self, login: Login, role: Role, factor: SigningKey | None) -> None:
-        """Log in with the password, and with the MFA key if there is one."""
+    def log_in(self, login: Login, role: Role, factor: SigningKey | None, cluster_id: str = "") -> None:
+        """Log in with the password, and with the MFA key if there is one; by default to the session's cluster."""
         words, replies = f"login --username {login.user} --role {role}", {PASSWORD: login.password}
+        words += f" --cluster-id {_word(cluster_id)}" if cluster_id else ""
         if factor is None:
             self._conversation.ask(words, replies)
             return
@@ -171,6 +172,14 @@ class CliSession:
         words = f"key unshare {_key(reference)} --username {_word(user)} --role crypto-user"
         self._conversation.ask(words + self._approved(approval))
 
+    def replicate_user(self, name: str, source: str, clone: str) -> None:
+        """Copy a crypto user with its password to a clone. An admin must be logged in to both clusters."""
+        self._conversation.ask(f"user replicate --username {_word(name)} --role crypto-user {_between(source, clone)}")
+
+    def replicate_key(self, reference: str, source: str, clone: str) -> None:
+        """Copy a key to a clone. Its owner or an admin must be logged in to both clusters."""
+        self._conversation.ask(f"key replicate {_key(reference)} {_between(source, clone)}")
+
     def _generated(self, service: str) -> str:
         """Create a token and return the path of its file."""
         path = self._files.fresh()
@@ -194,6 +203,10 @@ def _filter(name: str) -> str:
 def _key(reference: str) -> str:
     """The option that selects one key."""
     return f"--filter key-reference={_word(reference)}"
+
+
+def _between(source: str, clone: str) -> str:
+    return f"--source-cluster-id {_word(source)} --destination-cluster-id {_word(clone)}"
 
 
 def _word(text: str) -> str:

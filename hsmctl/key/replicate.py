@@ -1,0 +1,244 @@
+"""Replicates keys to a clone of their cluster with cloudhsm-cli, after the users that own or share them.
+
+This also moves keys that are not extractable. One session is logged in to both clusters: as the crypto user for its own
+keys, as an admin for users and for keys of others. Every step skips what the clone already has, so it can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import Conflict, Partial, UsageError
+from hsmctl.base.polling import Wait
+from hsmctl.base.secret import Prompt, PromptKind
+from hsmctl.base.text_format import counted, some
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL, Role
+from hsmctl.key.rules import replication as rules
+from hsmctl.key.rules.replication import ClusterContent, key_name
+from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
+
+LEFT_OUT = "left out"
+"""The start of a warning about a key that the clone will still lack, or hold differently."""
+_BATCH = 25
+"""Keys in one step; each step logs in again."""
+
+
+class CloneAction(StrEnum):
+    """The steps of a replication; the journal stores these words."""
+
+    REPLICATE_USERS = "replicate-users"
+    REPLICATE_KEYS = "replicate-keys"
+    COMPARE_CLONE = "compare-clone"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Replication(Inputs):
+    """Two clones, the client host that reaches both, and what one step replicates."""
+
+    source: str
+    clone: str
+    host: str
+    admin: str
+    """The admin who logs in; empty in a step that the crypto user runs."""
+    items: tuple[str, ...] = ()
+    """User names or key references."""
+
+
+class KeyReplication(Service):
+    """Plans and runs replications to a clone."""
+
+    def plan(self, way: Replication, choose: Callable[[Sequence[Key]], Sequence[Key]] | None) -> Plan:
+        """Plan to replicate the chosen keys. Without a choice: all that the clone lacks and that can be replicated.
+
+        Raises:
+            UsageError: Both clusters are one.
+            Conflict: No key matches, or the client host is not configured for both clusters.
+        """
+        if way.source == way.clone:
+            raise UsageError("cannot replicate", f"--from and --to both mean {way.source}", "hsmctl cluster list")
+        source, clone = self._content(way, way.source), self._content(way, way.clone)
+        user, visible = self._login(way, way.source).user.lower(), list(source.keys.values())
+        chosen = rules.chosen_keys(visible, choose) if choose else visible
+        if choose and not chosen:
+            raise Conflict("no key to copy", f"no key on {way.source} matches", "hsmctl key list")
+        lacking = [key for key in chosen if not rules.is_replicated(key, clone)]
+        blocked = rules.obstacles(lacking, source, clone)
+        keys = [key for key in lacking if key.reference not in blocked]
+        needed = sorted({name for key in keys for name in (user, *key.owners, *key.shared)})
+        users = [name for name in needed if name not in clone.users]
+        foreign = [key for key in keys if user not in key.owners]
+        own = [key for key in keys if user in key.owners]
+        warnings = [
+            f"{LEFT_OUT} {key_name(source.keys[name])}: {each.why}; {each.fix}" for name, each in blocked.items()
+        ]
+        if others := sorted({name for name, each in source.users.items() if each.role == Role.CRYPTO_USER} - {user}):
+            warnings.append(f"private and secret keys of {some(others)} are not seen unless shared with {user}")
+        return Plan(
+            title=f"replicate {counted(len(keys), 'key')} to {way.clone}"
+            if lacking
+            else f"nothing to replicate: {way.clone} lists {counted(len(chosen), 'key')} of {way.source} already",
+            region=self.account.region,
+            account=self.account.caller().account,
+            made_at=self.clock.now(),
+            cluster_id=way.clone,
+            noun="key",
+            steps=tuple(_steps(way, users, own, foreign)),
+            preconditions=(
+                *rules.check_clusters(source, clone),
+                *(blocked.values() if choose else ()),
+                *rules.check_users(needed, source, clone),
+                *(rules.check_admin(way.admin, each) for each in (source, clone) if users or foreign),
+            ),
+            warnings=() if choose else tuple(warnings),
+        )
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How to run the steps; one that was interrupted is run again."""
+        runs = {
+            CloneAction.REPLICATE_USERS: self._replicate_users,
+            CloneAction.REPLICATE_KEYS: self._replicate_keys,
+            CloneAction.COMPARE_CLONE: self._compare,
+        }
+        return {action: Runner(run=run, look=lambda _, __: None, uses=self._uses) for action, run in runs.items()}
+
+    def _uses(self, step: Step, _: StepResults) -> Uses:
+        way = Replication.of(step.inputs)
+        tokens = tuple(entry.name for entry in self.context.tokens if entry.cluster in (way.source, way.clone))
+        return Uses(clients=(way.host,), tokens=tokens, settings=("user",))
+
+    def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        way = Replication.of(step.inputs)
+        with self._console(way, way.clone) as console:
+            there = {user.name for user in console.users() if user.coverage == FULL}
+        if missing := [name for name in way.items if name not in there]:
+            with self._both(way) as session:
+                for name in missing:
+                    yield f"replicating {name}"
+                    session.replicate_user(name, way.source, way.clone)
+        return {"users": ", ".join(way.items)}
+
+    def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        way = Replication.of(step.inputs)
+        with (
+            self._console(way, way.clone) as console,
+            console.login(self._login(way, way.clone), Role.CRYPTO_USER) as session,
+        ):
+            there = {key.reference: key for name in way.items for key in session.keys({"key-reference": name})[0]}
+        if missing := [name for name in way.items if name not in there or there[name].coverage != FULL]:
+            with self._both(way) as session:
+                for reference in missing:
+                    yield f"replicating {reference}"
+                    session.replicate_key(reference, way.source, way.clone)
+        return {}
+
+    def _compare(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """List both clusters again.
+
+        Raises:
+            Partial: A key is not on every HSM of the clone as it is on the source.
+        """
+        way = Replication.of(step.inputs)
+        yield "listing the keys of both clusters"
+        source, clone = self._content(way, way.source), self._content(way, way.clone)
+        rules.check_reached(clone).check()
+        keys = [source.keys[name] for name in way.items if name in source.keys]
+        if wrong := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
+            why = f"missing on an HSM or different: {some(wrong)}"
+            raise Partial(f"{way.clone} is not in step", why, "abandon this operation and run key copy again")
+        checked = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
+        results = {
+            "replicated": f"{counted(len(keys), 'key')} on {counted(clone.connected, 'HSM')} of {way.clone} (reported)",
+            "compared": f"references, attributes and sharing of all; check values of {checked:,}",
+        }
+        readable = self.connection.in_lab or {way.source, way.clone} <= {each.cluster for each in self.context.tokens}
+        return results | ({"next": f"hsmctl sync diff {way.source} {way.clone}"} if readable else {})
+
+    def _content(self, way: Replication, cluster_id: str) -> ClusterContent:
+        cluster, login = self.account.anywhere(cluster_id), self._login(way, cluster_id)
+        with self._console(way, cluster_id) as console:
+            users = {user.name: user for user in console.users()}
+            keys: Sequence[ReportedKey] = ()
+            if cluster_id == way.source or login.user.lower() in users:
+                with console.login(login, Role.CRYPTO_USER) as session:
+                    keys, total = session.keys()
+                if total is not None and total > len(keys):
+                    raise Conflict(f"cannot list {cluster_id}", "its keys changed meanwhile", "run the command again")
+            return ClusterContent(
+                cluster=cluster,
+                host=console.host,
+                connected=len(console.hsms()),
+                users=users,
+                user_approvals=console.quorum()[0].get("user", 0),
+                keys={key.reference: key for key in keys if key.token},
+            )
+
+    def _console(self, way: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
+        return self.connection.console.open(cluster_id, way.host)
+
+    @contextmanager
+    def _both(self, way: Replication) -> Iterator[CliSession]:
+        """A session that is logged in to both clusters. The admin's passwords can differ, so both are asked for."""
+        role, clusters = Role.ADMIN if way.admin else Role.CRYPTO_USER, (way.source, way.clone)
+        if way.admin:
+            prompts = (Prompt(PromptKind.PASSWORD, f"{way.admin} on {name}") for name in clusters)
+            here, there = (Login(way.admin, self.connection.asked(each)) for each in prompts)
+        else:
+            here, there = (self._login(way, name) for name in clusters)
+        with (
+            self._console(way, way.source) as source,
+            self._console(way, way.clone) as clone,
+            source.login(here, role) as session,
+        ):
+            clone.join(session, there, role)
+            yield session
+
+    def _login(self, way: Replication, cluster_id: str) -> Login:
+        """The source's crypto user. On the clone it has the password of the clone's token, if that names this user.
+
+        Raises:
+            UsageError: The context names no crypto user.
+        """
+        tokens = {entry.cluster: entry for entry in reversed(self.context.tokens) if entry.user}
+        owner = tokens.get(way.source)
+        user = owner.user if owner else self.context.user
+        if not user:
+            raise UsageError("cannot list keys", "the context names no crypto user", "set user and password in it")
+        if cluster_id in tokens and tokens[cluster_id].user == user:
+            owner = tokens[cluster_id]
+        return self.connection.login(Replica(name=owner.name if owner else way.source))
+
+
+def _steps(
+    way: Replication, users: Sequence[str], own: Sequence[ReportedKey], foreign: Sequence[ReportedKey]
+) -> Iterator[Step]:
+    """Users, the crypto user's own keys, the keys of others, and the comparison."""
+    if users:
+        says = f"replicate {counted(len(users), 'user')} as {way.admin}: {', '.join(users)}"
+        yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(way, items=tuple(users)).stored())
+    for keys, admin in ((own, ""), (foreign, way.admin)):
+        for batch in (keys[start : start + _BATCH] for start in range(0, len(keys), _BATCH)):
+            says = f"replicate {counted(len(batch), 'key')}{admin and f' as {admin}'}: "
+            inputs = replace(way, admin=admin, items=tuple(key.reference for key in batch)).stored()
+            yield Step(action=CloneAction.REPLICATE_KEYS, says=says + ", ".join(map(key_name, batch)), inputs=inputs)
+    if references := tuple(key.reference for key in (*own, *foreign)):
+        says = f"compare them with every HSM of {way.clone}"
+        inputs = replace(way, items=references).stored()
+        yield Step(action=CloneAction.COMPARE_CLONE, says=says, effect=Effect.WAIT, inputs=inputs)

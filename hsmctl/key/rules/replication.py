@@ -1,0 +1,173 @@
+"""What a clone lacks, and what stands in the way of replicating it (user guide, key replicate and user replicate).
+
+A key has the same key reference on a cluster and its clones. A key that the clone holds is never replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster, ClusterState, next_command
+from hsmctl.base.text_format import brief, printable, shell_word
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.host.rules.reported import ReportedKey, connected_hsms
+from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
+from hsmctl.key.rules.sharing import reports_of
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
+
+_FIRST_TYPE = "hsm1.medium"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterContent:
+    """One cluster, as AWS and a client host report it."""
+
+    cluster: Cluster
+    host: str
+    connected: int
+    users: Mapping[str, HsmUser]
+    user_approvals: int | None
+    """The approvals that a change of users needs; None if the HSMs disagree."""
+    keys: Mapping[str, ReportedKey]
+    """The token keys that the crypto user sees, by reference; empty if the cluster lacks that user."""
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster's id."""
+        return self.cluster.cluster_id
+
+
+def key_name(key: ReportedKey) -> str:
+    """The label or the reference; a public key is marked, because it can have the label of its private key."""
+    return (printable(brief(key.label)) or key.reference) + (" (public)" if _is_public(key) else "")
+
+
+def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], Sequence[Key]]) -> list[ReportedKey]:
+    """The keys that names or a filter choose, with the public keys that belong to them."""
+    known = {key.reference: _as_key(identity, key) for identity, same in reports_of(keys).items() for key in same}
+    wanted = set(choose(list(known.values())))
+    chosen = [key for key in keys if known.get(key.reference) in wanted]
+    pairs = {_pair(key) for key in chosen if key.object_class == ObjectClass.PRIVATE and key.check_value}
+    return [key for key in keys if known.get(key.reference) in wanted or (_is_public(key) and _pair(key) in pairs)]
+
+
+def _as_key(identity: Identity, key: ReportedKey) -> Key:
+    true = frozenset(name.replace("-", "_") for name, value in key.attributes.items() if value is True)
+    length = key.attributes.get("key-length-bytes")
+    bits = 8 * length if isinstance(length, int) and identity.object_class is ObjectClass.SECRET else None
+    return Key(identity=identity, key_type=key.key_type.upper().removesuffix("-SECRET"), bits=bits, attributes=true)
+
+
+def _is_public(key: ReportedKey) -> bool:
+    return key.object_class == ObjectClass.PUBLIC
+
+
+def _pair(key: ReportedKey) -> tuple[str, ...]:
+    """What both halves of a pair have in common; those of cloudhsm-cli have no id and two labels."""
+    return key.key_type, key.check_value, *key.owners
+
+
+def differences(key: ReportedKey, copy: ReportedKey) -> list[str]:
+    """What differs between a key and its copy, among what both clusters report."""
+    names = [name for name, value in key.attributes.items() if copy.attributes.get(name, value) != value]
+    users = {"owner": key.owners.keys() != copy.owners.keys(), "sharing": key.shared.keys() != copy.shared.keys()}
+    return [*names, *(name for name, differs in users.items() if differs)]
+
+
+def is_replicated(key: ReportedKey, clone: ClusterContent) -> bool:
+    """Whether every connected HSM of the clone has the key as it is."""
+    copy = clone.keys.get(key.reference)
+    return copy is not None and copy.coverage == FULL and not differences(key, copy)
+
+
+def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: ClusterContent) -> dict[str, Precondition]:
+    """Why keys that are not replicated yet cannot be, by reference."""
+    own = {_name(key) for key in clone.keys.values() if key.reference not in source.keys and key.label}
+    found = {}
+    for key in keys:
+        copy = clone.keys.get(key.reference)
+        if key.differing or {key.coverage, *key.shared.values()} != {FULL}:
+            why, fix = f"it differs between the HSMs of {source.cluster_id}", f"hsmctl sync check {source.cluster_id}"
+        elif copy and (other := differences(key, copy)):
+            why = f"{clone.cluster_id} has it with different {', '.join(other)}"
+            fix = "change it on one of the clusters; hsmctl replaces no key"
+        elif not copy and _name(key) in own:
+            why = f"{clone.cluster_id} has another key with its class, id and label"
+            fix = f"hsmctl key rename {shell_word(key.label)} NEW --cluster {source.cluster_id}"
+        else:
+            continue
+        found[key.reference] = Precondition(what=f"{key_name(key)} can be replicated", holds=False, why=why, fix=fix)
+    return found
+
+
+def _name(key: ReportedKey) -> tuple[object, ...]:
+    return key.object_class, key.attributes.get("id"), key.label
+
+
+def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:
+    """Whether the clusters are clones, and the client host reaches all their HSMs."""
+    certificate = source.cluster.certificates.cluster
+    related = bool(certificate) and certificate == clone.cluster.certificates.cluster
+    yield Precondition(
+        what=f"{clone.cluster_id} and {source.cluster_id} are clones",
+        holds=related,
+        why=f"they have {'the same cluster certificate' if related else 'different cluster certificates'}",
+        fix="between unrelated clusters, copy extractable keys without --replicate",
+    )
+    yield from map(check_reached, (source, clone))
+
+
+def check_reached(content: ClusterContent) -> Precondition:
+    """Whether the client host reaches every HSM: cloudhsm-cli reads and changes only those that it does."""
+    cluster, active = content.cluster, len(content.cluster.active_hsms)
+    ready = cluster.state is ClusterState.ACTIVE
+    return Precondition(
+        what=f"{content.host} reaches every HSM of {cluster.cluster_id}",
+        holds=ready and content.connected >= active,
+        why=connected_hsms(content.connected, active) if ready else f"it is {cluster.state}",
+        fix=f"hsmctl client check {shell_word(content.host)}" if ready else next_command(cluster),
+    )
+
+
+def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:
+    """What prevents these crypto users from being on every HSM of the clone."""
+    for name in needed:
+        holder = clone if name in clone.users else source
+        user = holder.users.get(name)
+        if user is None or user.role != Role.CRYPTO_USER or user.coverage != FULL or (holder is source and _torn(user)):
+            yield Precondition(
+                what=f"{name} is a crypto user on every HSM of {holder.cluster_id}",
+                holds=False,
+                why=(", ".join(user.troubles) or f"its role is {user.role}") if user else "there is no such user",
+                fix=f"hsmctl {_in_region(holder, source)}user list {holder.cluster_id}",
+            )
+    missing = [name for name in needed if name not in clone.users]
+    older = clone.cluster.hsm_type == _FIRST_TYPE != source.cluster.hsm_type
+    if missing and (older or clone.user_approvals != 0):
+        create = f"hsmctl {_in_region(clone, source)}user create {missing[0]} --cluster {clone.cluster_id}"
+        yield Precondition(
+            what=f"users can be replicated to {clone.cluster_id}",
+            holds=False,
+            why=f"it is {_FIRST_TYPE}" if older else "its users need quorum approval, which user replicate cannot take",
+            fix=create if older else f"{create} --bundle approve.json",
+        )
+
+
+def _torn(user: HsmUser) -> bool:
+    return INCONSISTENT in (user.locked, user.mfa, user.quorum)
+
+
+def _in_region(content: ClusterContent, source: ClusterContent) -> str:
+    return "" if content.cluster.region == source.cluster.region else f"--region {content.cluster.region} "
+
+
+def check_admin(name: str, content: ClusterContent) -> Precondition:
+    """Whether the admin can log in with a password alone."""
+    admin = content.users.get(name)
+    if admin is None or admin.role != Role.ADMIN:
+        why = "there is no such admin"
+    else:
+        why = ", ".join(admin.troubles) or ("it uses MFA, which --replicate does not support" if admin.mfa else "")
+    what = f"{name} can log in to {content.cluster_id}"
+    return Precondition(what=what, holds=not why, why=why, fix="choose another admin with --admin NAME")
