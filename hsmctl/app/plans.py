@@ -51,18 +51,22 @@ def _recheck(connection: Connection, plan: Plan) -> None:
 
 
 def read_ahead(connection: Connection) -> None:
-    """Start to read who changed clusters lately, for `with_warnings`."""
+    """Start to read who created clusters and who changed them lately, for `with_warnings`."""
+    from hsmctl.app.drift import Drift
     from hsmctl.status.timeline import Timelines
 
     connection.use(Timelines).read_ahead()
+    connection.use(Drift).read_ahead()
 
 
 def with_warnings(connection: Connection, plan: Plan) -> Plan:
-    """The plan with warnings about recent changes of others, and about the services that it can stop."""
+    """The plan with warnings about drift, recent changes of others, and the services that it can stop."""
+    from hsmctl.app.drift import Drift
     from hsmctl.integration.rules.deletion_warnings import with_service_warnings
     from hsmctl.status.timeline import Timelines
 
-    return with_service_warnings(connection.use(Timelines).warned(plan), connection.journal.records)
+    plan = connection.use(Timelines).warned(connection.use(Drift).warned(plan))
+    return with_service_warnings(plan, connection.journal.records)
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:

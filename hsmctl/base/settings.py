@@ -63,6 +63,8 @@ class Context:
     """Whether `sync canary` may create and delete its own keys."""
     state: StateUrl | None = None
     """Where a team shares journal, locks, holds and checks; None keeps them on this machine."""
+    managed_by: str = ""
+    """The tool that manages the clusters, such as terraform; plans then warn of drift."""
     protect: bool = False
     read_only: bool = False
     price_per_hour: Decimal | None = None

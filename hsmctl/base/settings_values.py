@@ -234,6 +234,7 @@ _KEYS: Mapping[str, _Parser] = {
     "ssh_config": _path,
     "deep_allow": _strings,
     "canary": _flag,
+    "managed_by": _string,
     "state": _state,
     "protect": _flag,
     "read_only": _flag,

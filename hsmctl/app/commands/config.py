@@ -294,6 +294,7 @@ EXAMPLE = """\
 # deep_allow = ["app-*"]                # labels of the keys that sync check --deep may use
 # canary = true                         # sync canary may create keys, as a user without other keys
 # protect = true                        # changes need --break-glass REASON
+# managed_by = "terraform"              # plans warn of drift
 # price_per_hour = 1.60                 # USD per HSM
 #
 # [[context.prod.tokens]]               # a PKCS#11 token to compare

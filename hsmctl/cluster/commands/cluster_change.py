@@ -195,8 +195,8 @@ def scale(
     """Scale a cluster to a number of HSMs. Missing HSMs are added before the surplus is removed."""
 
     def plan() -> Plan:
-        found = session.connection.account.only(cluster)
-        return session.connection.use(Hsms).plan_scale(found, wanted_counts(found, total, each), waivers)
+        found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)
+        return hsms.plan_scale(found, wanted_counts(found, total, each, hsms.old_addresses(found)), waivers)
 
     return run_change(session, options, plan)
 

@@ -40,6 +40,9 @@ class FakeTrail:
     def of_service(self, since: datetime, until: datetime) -> CloudTrailEvents:
         return self._of([each for each in self.events if each.service == "cloudhsm"], since, until)
 
+    def of_operation(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
+        return self._of([each for each in self.events if each.name == name], since, until)
+
     def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
         return self._of([each for each in self.events if each.service == "kms"], since, until)
 

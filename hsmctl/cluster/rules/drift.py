@@ -1,0 +1,118 @@
+"""Whether Terraform, CloudFormation or a similar tool manages a resource, and what a change behind its back does.
+
+None of them tags what it creates unless it is told to, so a resource without any sign can still be managed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.rules.actions import ClusterAction
+
+HSMCTL = "hsmctl"
+"""As the name of the managing tool, it says that no other tool manages the resource, whatever created it."""
+
+_TOOLS = {
+    "opentofu": "OpenTofu",
+    "pulumi": "Pulumi",
+    "crossplane": "Crossplane",
+    "terraform": "Terraform",
+    "terragrunt": "Terraform",
+    "cdktf": "Terraform",
+    "cdk": "CDK",
+    "cloudformation": "CloudFormation",
+    "cfn": "CloudFormation",
+}
+"""By the word that names them. Tools that are built on another one come first, because they name that one too."""
+_PROGRAMS = {"Terraform": "terraform", "OpenTofu": "tofu"}
+_STACKS = ("CDK", "CloudFormation")
+_NAMES_A_TOOL = re.compile(r"manage|provision|creat|deploy|iac|tool|source|automat|orchestr")
+"""Tag keys whose value can name the managing tool."""
+
+
+@dataclass(frozen=True, slots=True)
+class ManagingTool:
+    """The tool that manages a resource."""
+
+    name: str
+    sign: str
+    """How that is known."""
+
+
+def tool_in(text: str) -> str:
+    """The tool that a tag or a user agent names; empty if none."""
+    words = set(re.findall(r"[a-z]+", text.lower()))
+    found = (tool for word, tool in _TOOLS.items() if word in words or (len(word) > 5 and word in text.lower()))
+    return next(found, "")
+
+
+def tagged_tool(tags: Mapping[str, str]) -> ManagingTool | None:
+    """The tool that tags name, such as ManagedBy=terraform or aws:cloudformation:stack-name."""
+    found = []
+    for key, value in sorted(tags.items()):
+        if value.lower() == HSMCTL and "manage" in key.lower():
+            return ManagingTool(HSMCTL, f"tag {key}={value}")
+        by_key = "" if value.lower() in ("false", "no", "0") else tool_in(key)
+        if name := by_key or (tool_in(value) if _NAMES_A_TOOL.search(key.lower()) else ""):
+            found.append(ManagingTool(name, f"tag {key}={value}"))
+    return next(iter(found), None)
+
+
+def changes_cluster(plan: Plan) -> bool:
+    """Whether a plan changes what such a tool keeps of a cluster; users, keys, backups and initialization are not."""
+    return plan.cluster_id is not None and any(map(_drifts, plan.steps))
+
+
+def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
+    """What the tool will do about the plan's changes of a cluster, and how to reconcile them."""
+    actions = {step.action for step in plan.steps if _drifts(step)}
+    yield managed_warning(plan.target, tool)
+    if program := _PROGRAMS.get(tool.name):
+        yield from _of_terraform(plan, actions, program)
+    elif tool.name in _STACKS and actions & {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
+        yield (
+            "drift detection does not see HSMs; if a custom resource of the stack creates them, set its number of "
+            "HSMs to match, or the next update can undo this"
+        )
+    else:
+        yield reconciliation(tool)
+
+
+def managed_warning(resource: str, tool: ManagingTool) -> str:
+    """The warning that a change of this resource is drift."""
+    return f"{tool.name} manages {resource} ({tool.sign}), so this change causes drift: hsmctl help terraform"
+
+
+def reconciliation(tool: ManagingTool) -> str:
+    """How to reconcile a changed setting or a deletion."""
+    if program := _PROGRAMS.get(tool.name):
+        return f"the next apply can undo it; make the same change in the configuration, then check: {program} plan"
+    if tool.name in _STACKS:
+        return "the stack's next update can undo it or fail; make the same change in the stack's source"
+    return f"{tool.name} can undo it; make the same change there"
+
+
+def _drifts(step: Step) -> bool:
+    if step.action in (ClusterAction.TAG, ClusterAction.UNTAG):
+        return "resource" not in step.inputs
+    hsms = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
+    return step.action in (*hsms, ClusterAction.MODIFY_CLUSTER, ClusterAction.DELETE_CLUSTER)
+
+
+def _of_terraform(plan: Plan, actions: set[str], program: str) -> Iterator[str]:
+    if ClusterAction.DELETE_HSM in actions:
+        yield (
+            f"if its state has a deleted HSM, the next apply creates one more; afterwards run {program} state rm "
+            "ADDRESS, and remove that resource from the configuration unless a new HSM takes its place"
+        )
+    if ClusterAction.CREATE_HSM in actions:
+        yield f"a new HSM stays outside its state; if it manages the HSMs, run: {program} import ADDRESS HSM_ID"
+    if ClusterAction.DELETE_CLUSTER in actions:
+        yield f"the next apply creates an empty cluster; remove it from the configuration, then check: {program} plan"
+    if any(step.action == ClusterAction.MODIFY_CLUSTER and "hsm_type" in step.inputs for step in plan.steps):
+        yield f"with the old hsm_type the next apply can replace the cluster; change it, then check: {program} plan"
+    elif actions & {ClusterAction.MODIFY_CLUSTER, ClusterAction.TAG, ClusterAction.UNTAG}:
+        yield f"the next apply can undo it; make the same change in the configuration, then check: {program} plan"
