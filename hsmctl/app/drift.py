@@ -78,7 +78,8 @@ class Drift(Service):
         tags: Mapping[str, str] = {}
         with suppress(HsmctlError):  # a key policy can hide the tags; CloudTrail may still know
             tags = keys.tags(arn)
-        return tagged_tool(tags) or self._creator("CreateKey", arn, (key := keys.describe(arn)) and key.created)
+        key = keys.describe(arn)
+        return tagged_tool(tags) or self._creator("CreateKey", arn, key.created if key else None)
 
     def _creator(self, operation: str, name: str, created: datetime | None) -> ManagingTool | None:
         """The tool that made the creating call. Other services have calls of the same name, which can be many."""
