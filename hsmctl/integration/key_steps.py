@@ -110,7 +110,7 @@ class KeyPlanner:
     def _named(self, integration: Integration, name: str) -> ServiceKey:
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
         listed = list(self.hsm.listed.values())
-        return _service_key(choose(KeyName.parse(name), listed, classes, self.hsm.replicas[0].name))
+        return _service_key(choose(self.hsm.key_name(name), listed, classes, self.hsm.replicas[0].name))
 
     def _kept(self, key: ServiceKey) -> ServiceKey:
         if key.identity not in self.hsm.listed:

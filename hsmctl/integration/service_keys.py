@@ -22,6 +22,7 @@ from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, p
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.token_environment import configured_values
 from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -130,6 +131,10 @@ class ServiceKeys:
     def listed(self) -> dict[Identity, Key]:
         """The keys that any replica lists."""
         return listed_keys(self.readings)
+
+    def key_name(self, text: str) -> KeyName:
+        """Parse the name of a key, which may be a key-reference."""
+        return self._as_user.use(ClusterKeys).resolved(self.replicas, KeyName.parse(text), SECONDS)
 
     def describe_token(self) -> TokenFacts:
         """What the token says about itself, after a login."""

@@ -77,7 +77,7 @@ class _HoldInputs(Inputs):
     cluster_id: str
 
 
-class _Chosen(NamedTuple):
+class ChosenKeys(NamedTuple):
     """The token's objects when a change was planned."""
 
     replica: Replica
@@ -98,7 +98,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or one is the only key that can unwrap.
         """
-        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         gone = set(chosen)
         left = [each for each in keys if each not in gone and "unwrap" in each.attributes][:1]
         for key in chosen:
@@ -127,7 +127,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or none has any uses.
         """
-        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         usable = [key for key in chosen if key.attributes & {*USES}]
         if not usable:
             raise Conflict(f"cannot disable {_count_or_name(chosen)}", "no permitted uses are left", "hsmctl key show")
@@ -150,7 +150,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
         """
-        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         steps, uri, disabled = [], exact_uris(keys), disabled_keys(self.journal.records(), at.identity)
         for key in chosen:
             known = disabled(key)
@@ -173,7 +173,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No object matches, or several do.
         """
-        replica, at, keys, chosen = self._chosen(scope, choose, seconds)
+        replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         told = ", ".join(
             f"{name} {text(value) if isinstance(value, bytes) else str(value).lower()}"
             for name, value in wanted.items()
@@ -218,14 +218,14 @@ class KeyChange(Service):
         """How to check again, before a deletion starts, whether the cluster is on hold."""
         return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(_HoldInputs.of(before.inputs).cluster_id)}
 
-    def _chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> _Chosen:
+    def chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> ChosenKeys:
         """The chosen objects on the first replica that answers."""
 
-        def look(replica: Replica, token: Token) -> _Chosen:
+        def look(replica: Replica, token: Token) -> ChosenKeys:
             keys = token.inventory().keys
             identity, inputs = permanent_identity(replica, token), self.use(PlannedTokens).inputs(replica, token)
             at = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
-            return _Chosen(replica, at, keys, tuple(choose(keys)))
+            return ChosenKeys(replica, at, keys, tuple(choose(keys)))
 
         found = self.connection.token_opener.look(scope.replicas, seconds, look)
         if not found.chosen:

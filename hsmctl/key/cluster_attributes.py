@@ -6,26 +6,22 @@ complete when cloudhsm-cli reports the new value without differences between HSM
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hsmctl.agent.object_reader import usual_encoding
-from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL, Role
+from hsmctl.host.rules.user import FULL
+from hsmctl.key.cluster_keys import ClusterKeys, matching
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs
 from hsmctl.sync.key_coverage import reported_keys
-from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text
+from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
@@ -43,12 +39,12 @@ class KeyAttributes(Service):
         """The steps with key references, and the preconditions. Without cloudhsm-cli, the steps stay unchanged."""
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
-            with self._session(replica) as (host, session):
+            with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, session):
                 found = [_key_of_step(session, step) for step in steps]
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
         told = Precondition(
-            what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {host}"
+            what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {console.host}"
         )
         own = (_can_be_changed(key, each) for key, each in zip(keys, found, strict=True))
         referred = (
@@ -64,7 +60,7 @@ class KeyAttributes(Service):
             Partial: An HSM still has another value.
             DeviceError: The cluster refused the change.
         """
-        with self._session(replica) as (_, session):
+        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
             for name, value in wanted.items():
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
             now = [
@@ -73,17 +69,6 @@ class KeyAttributes(Service):
             if not now or now[0].differing:
                 what = f"{', '.join(now[0].differing) if now else identity} of {reference}"
                 raise Partial(what, "not every HSM has the new value", "hsmctl sync check --via login")
-
-    @contextmanager
-    def _session(self, replica: Replica) -> Iterator[tuple[str, CliSession]]:
-        """Log in as the owner of the keys on the first client host that answers; also return the host's name."""
-        login = self.connection.login(replica)
-        with (
-            alarm(step_seconds(self.connection), time_limit_error),
-            self.connection.console.open(replica.cluster_id) as console,
-            console.login(login, Role.CRYPTO_USER) as session,
-        ):
-            yield console.host, session
 
 
 def _cli_value(name: str, value: Value) -> str:
@@ -110,22 +95,12 @@ def _key_of_step(session: CliSession, step: Step) -> ReportedKey:
     """
     key = key_of_inputs(step.inputs)
     found = reported_keys(session, key.identity)
-    fitting = [each for each in found if _has_fingerprint(each, key.material)] if len(found) > 1 else found
+    fitting = matching(key, {key.identity: found})
     if len(fitting) == 1 or (fitting and "label" in attributes_of_inputs(step.inputs)):
         return fitting[0]
     raise Conflict(
         f"{key.identity}", f"cloudhsm-cli lists {len(found)} keys with its class, id and label", "hsmctl key list"
     )
-
-
-def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
-    if material is None:
-        return True
-    if material.kind is MaterialKind.CHECK_VALUE:
-        return from_hex(key.check_value) == material.digest
-    names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
-    parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
-    return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest() == material.digest
 
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
@@ -134,7 +109,9 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
     if reported.coverage != FULL:
         holds, why, fix = False, f"its coverage is {reported.coverage}", "hsmctl sync check --via login"
     elif reported.manage_quorum != 0:
-        why, fix = "changing it needs approvals", "cloudhsm-cli key set-attribute with --approval, on a client"
+        why = f"changing it needs approvals (its manage quorum is {reported.manage_quorum or 'unknown'})"
+        fix = f"on a client host: cloudhsm-cli key set-attribute --filter key-reference={reported.reference} --approval"
+        fix += " FILE"
         holds = False
     what = f"{uri_of(key.identity)} can be changed by its owner"
     return Precondition(what=what, holds=holds, grade=Grade.REPORTED, why=why, fix=fix)

@@ -8,6 +8,7 @@ from hsmctl.key.change import KeyChange
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.replication_check import ReplicationCheck
 from hsmctl.key.rotation import KeyRotate
+from hsmctl.key.share import KeyShare
 
 
 class KeySteps(Service):
@@ -16,7 +17,7 @@ class KeySteps(Service):
     def playbook(self) -> Playbook:
         """The steps of all plans for keys."""
         use = self.use
-        parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyRotate)
+        parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyRotate), use(KeyShare)
         return Playbook(
             {action: runner for part in parts for action, runner in part.runners.items()}, use(KeyChange).readers
         )

@@ -32,6 +32,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
@@ -141,11 +142,11 @@ class KmsImport(Service):
         )
 
     def _public(self, token: Token, key: Key) -> bytes:
-        """An RSA private key shows its public key; for EC it is the only public key with the same id and label."""
+        """An RSA private key shows its public key; for EC it is the only public key that is joined to it."""
         from hsmctl.key.io.key_files import KeyFormats
 
-        halves = [each for each in _same_name(token, key) if each.identity.object_class is ObjectClass.PUBLIC]
-        shows = {"RSA": [key], "EC": halves}.get(key.key_type, [])
+        halves = group_of(key, token.inventory().keys).public if key.key_type == "EC" else ()
+        shows = (key,) if key.key_type == "RSA" else halves
         return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der") if len(shows) == 1 else b""
 
     def _import(self, step: Step, found: StepResults) -> Wait[StepResults]:

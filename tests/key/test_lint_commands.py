@@ -88,7 +88,7 @@ def test_old_and_widely_shared_keys_are_found_with_a_command() -> None:
     ran = hsmctl(world, "key", "lint")
     assert ran.code == ExitCode.OK
     assert "  db-kek-000 is shared with 3 users: ann, bob, cyn" in ran.out
-    assert f"--filter key-reference={first.reference} --username NAME" in ran.out
+    assert f"hsmctl key unshare {first.reference} --with USER" in ran.out
     assert hsmctl(world, "key", "lint", "-o", "nagios").code == 1
     assert hsmctl(world, "key", "lint", "--share-limit", "3", "-o", "nagios").code == 0
     world.clock.sleep(timedelta(days=800).total_seconds())

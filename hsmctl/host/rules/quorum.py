@@ -27,6 +27,8 @@ MAX_VALUE = 8
 TOKEN_LIFE = timedelta(minutes=10)
 """The lifetime of a token if the answer does not contain it (user guide 2023, list-timeouts: 600 s)."""
 BUNDLE_VERSION = 1
+KEY_MANAGEMENT = "key-management"
+"""The service that guards sharing, wrapping and changing one key; its value is set when the key is created."""
 
 
 class QuorumTopic(StrEnum):

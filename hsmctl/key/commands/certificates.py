@@ -32,7 +32,6 @@ from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_data import Subject
-from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -95,7 +94,7 @@ def request_certificate(
     session: Session, choice: TokenChoice, key: str, subject: str, hosts: tuple[str, ...], digest: str, out: Path | None
 ) -> int:
     """Create a certificate signing request for a key on a token."""
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
     )
@@ -127,7 +126,7 @@ def sign_own_certificate(
     ca: bool,
 ) -> int:
     """Create a self-signed certificate for a key on a token."""
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).self_signed(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
     )
@@ -162,7 +161,7 @@ def import_certificate(
     found = KeyFormats().certificates(
         read_all(file, "certificate", choice.seconds), passphrase_of(file, passphrase_file)
     )
-    name = None if key is None else KeyName.parse(key)
+    name = None if key is None else choice.key_name(key)
     choice = choice.of(name.uri) if name else choice
     replicas, key_id, imported = choice.single_token(), b"", found[0]
     if name:
@@ -184,7 +183,7 @@ def import_certificate(
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a certificate from the token."""
-    name, connection = KeyName.parse(key), session.connection
+    name, connection = choice.key_name(key), session.connection
     classes = (ObjectClass.CERTIFICATE,)
 
     def look(at: Replica, token: Token) -> bytes:

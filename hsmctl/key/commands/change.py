@@ -1,29 +1,39 @@
-"""`key delete|disable|enable|set|rename|rotate|copy`: change existing keys, by name or by filter."""
+"""`key delete|disable|enable|set|rename|rotate|copy|share|unshare`: change existing keys, by name or by filter."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
 
 import click
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.output_files import check_outputs
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
+from hsmctl.host.bundle_file import BUNDLE
+from hsmctl.host.rules.user import check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_table import COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.rotation import KeyRotate
 from hsmctl.key.rules.copy_rules import CopyEnd
+from hsmctl.key.rules.share_checks import SharingWanted
+from hsmctl.key.share import KeyShare
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
+from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import parse_attributes
 
 _FILTER = "All keys that match these terms; they are shown first."
+_LOOKUP_SECONDS = 60.0
 
 
 def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
@@ -49,7 +59,7 @@ def delete_keys(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, now: str
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
-    pick, names = _choose_keys(keys, terms)
+    pick, names = _choose_keys(choice, keys, terms)
     return run_change(
         session,
         options,
@@ -67,7 +77,7 @@ def disable_keys(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
 ) -> int:
     """Disable keys, so that remaining users notice before deletion. `key enable` undoes it."""
-    pick, names = _choose_keys(keys, terms)
+    pick, names = _choose_keys(choice, keys, terms)
     return run_change(
         session,
         options,
@@ -83,7 +93,7 @@ def enable_keys(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
-    pick, names = _choose_keys(keys, terms)
+    pick, names = _choose_keys(choice, keys, terms)
     return run_change(
         session,
         options,
@@ -100,7 +110,7 @@ def set_attributes(
     session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...]
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    pick, names = _choose_keys((key,), "")
+    pick, names = _choose_keys(choice, (key,), "")
     told = parse_attributes(attributes)
     if any(each.startswith("public.") for each in told) and names[0].uri.object_class is not ObjectClass.PUBLIC:
         raise UsageError(
@@ -121,7 +131,7 @@ def set_attributes(
 @with_token_options
 def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     wanted = {"label": label.encode(errors="surrogateescape")}
     return run_change(
         session,
@@ -157,15 +167,17 @@ def copy_keys(
     Attributes and public keys are copied too. Keys from an HSM are never copied to software tokens or to a lab, and no
     key is copied to a token whose serial number is not set in the context.
     """
-    pick, names = _choose_keys(keys, terms)
-    _token_of_all(TokenChoice(session=session, cluster=cluster, name=source, time_limit=0), names)
+    choice = TokenChoice(session=session, cluster=cluster, name=source, time_limit=_LOOKUP_SECONDS)
+    pick, names = _choose_keys(choice, keys, terms)
+    _token_of_all(choice, names)
 
     def plan() -> Plan:
         here, there = (_copy_end(session, name, cluster) for name in (source, target))
         account = session.connection.account.caller().account if here.cluster_id or there.cluster_id else ""
         return session.connection.use(KeyCopy).plan(here, there, pick, account)
 
-    return run_change(session, options, plan)
+    with choice.quorum_explained():
+        return run_change(session, options, plan)
 
 
 @verb(
@@ -185,7 +197,7 @@ def rotate_key(
 
     The old key is kept for data that it still has to decrypt. If you disable it, `key enable` restores its uses.
     """
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
 
     def plan() -> Plan:
         scope = _scope(choice, [name])
@@ -194,15 +206,87 @@ def rotate_key(
     return run_change(session, options, plan)
 
 
-def _choose_keys(names: Sequence[str], terms: str) -> tuple[ChooseKeys, list[KeyName]]:
+def _sharing_options(function: Callable[..., int]) -> Callable[..., int]:
+    """The options of `share` and `unshare`."""
+    click.option(
+        "--bundle", metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
+    )(function)
+    click.option("--with", "users", metavar="USER", multiple=True, required=True, help="Crypto user; can be repeated.")(
+        function
+    )
+    return _key_selection(function)
+
+
+@verb("share", "hsmctl key share tls-2027 --with web_cu", "hsmctl key share root-ca --with carol --bundle approve.json")
+@_sharing_options
+@changes
+@with_token_options
+def share_keys(
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    keys: tuple[str, ...],
+    terms: str,
+    users: tuple[str, ...],
+    bundle: str,
+) -> int:
+    """Let other crypto users use keys of a cluster. This uses cloudhsm-cli on a client host.
+
+    A pair is shared as a whole. Only the owner can still change, wrap, share or delete a key.
+    """
+    return _change_sharing(
+        session, choice, options, keys, terms, SharingWanted(users=users, shared=True, bundle=bundle)
+    )
+
+
+@verb(
+    "unshare",
+    "hsmctl key unshare tls-2026 --with web_cu",
+    "hsmctl key unshare --filter 'app-*' --with old_cu --dry-run",
+)
+@_sharing_options
+@changes
+@with_token_options
+def unshare_keys(
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    keys: tuple[str, ...],
+    terms: str,
+    users: tuple[str, ...],
+    bundle: str,
+) -> int:
+    """Stop sharing keys of a cluster with other crypto users. This uses cloudhsm-cli on a client host."""
+    return _change_sharing(
+        session, choice, options, keys, terms, SharingWanted(users=users, shared=False, bundle=bundle)
+    )
+
+
+def _change_sharing(
+    session: Session, choice: TokenChoice, options: ChangeOptions, keys: Sequence[str], terms: str, typed: SharingWanted
+) -> int:
+    wanted = replace(typed, users=tuple(dict.fromkeys(map(check_name, typed.users))), bundle=absolute(typed.bundle))
+    if wanted.bundle:
+        check_outputs((Path(wanted.bundle), BUNDLE))
+    pick, names = _choose_keys(choice, keys, terms, _whole_key)
+    return run_change(
+        session,
+        options,
+        lambda: session.connection.use(KeyShare).plan(_scope(choice, names), pick, wanted, seconds=choice.seconds),
+    )
+
+
+def _choose_keys(
+    choice: TokenChoice, names: Sequence[str], terms: str, one: Callable[[KeyName, Sequence[Key]], Key] | None = None
+) -> tuple[ChooseKeys, list[KeyName]]:
     """The function that chooses the keys, by names or by filter, and the names."""
     if bool(names) == bool(terms.strip()):
         raise UsageError(
             "which keys?", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
         )
     if names:
-        wanted_keys = [KeyName.parse(name) for name in names]
-        return lambda keys: list(dict.fromkeys(_one_key(name, keys) for name in wanted_keys)), wanted_keys
+        wanted_keys = [choice.key_name(name) for name in names]
+        return lambda keys: list(dict.fromkeys((one or _one_key)(name, keys) for name in wanted_keys)), wanted_keys
     wanted = Filter.parse(terms, COLUMNS)
     if not wanted:
         raise UsageError(f"--filter {terms}", "it has no search terms", "--filter 'tmp-* class:secret'")
@@ -213,6 +297,12 @@ def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
     """The object with this name. Of several, the private or secret key is chosen, unless the name gives a class."""
     alone = name.uri.object_class is not None or sum(name.fits(each) for each in keys) == 1
     return choose(name, keys, () if alone else (ObjectClass.SECRET, ObjectClass.PRIVATE))
+
+
+def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
+    """As `_one_key`, but the public key of a pair stands for its private key."""
+    key = _one_key(name, keys)
+    return key if name.names_one_half else group_of(key, keys).key
 
 
 def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
@@ -264,4 +354,14 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
     return CopyEnd(replica=replica, cluster_id=found.cluster_id, lab=connection.in_lab)
 
 
-verbs = (copy_keys, disable_keys, enable_keys, set_attributes, rename_key, rotate_key, delete_keys)
+verbs = (
+    copy_keys,
+    disable_keys,
+    enable_keys,
+    set_attributes,
+    rename_key,
+    rotate_key,
+    share_keys,
+    unshare_keys,
+    delete_keys,
+)

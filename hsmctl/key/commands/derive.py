@@ -29,7 +29,6 @@ from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import Key, KeyKind
-from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -139,7 +138,7 @@ def derive_secret(
         raise UsageError(
             "which output?", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
-    name, connection = KeyName.parse(key), session.connection
+    name, connection = choice.key_name(key), session.connection
     replicas = choice.single_token(name.uri)
     connection.break_glass = break_glass
     if peer:
@@ -160,7 +159,7 @@ def _derive_key(session: Session, choice: TokenChoice, key: str, how: Mechanism,
         key_id=parse_id(new.key_id),
         purpose=Purpose(new.purpose) if new.purpose else None,
     )
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     made: Key = session.connection.use(KeyDerive).key(
         choice.single_token(name.uri), name, how, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
     )

@@ -18,7 +18,6 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.encryption import KeyEncryption
 from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
 from hsmctl.token.rules.algorithms import ENCRYPTION, GCM_IV_BYTES, HASHES
-from hsmctl.token.rules.key_name import KeyName
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 
@@ -105,7 +104,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     AES-CBC and AES-CTR take files of any size but do not detect changes. AES-GCM takes about 16 KB at most.
     The default time limit grows by a second for each MiB.
     """
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     made = session.connection.use(KeyEncryption).encrypt(
         replicas, name, read_parts(file, seconds), how, seconds=seconds
@@ -123,7 +122,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     made = session.connection.use(KeyEncryption).decrypt(
         replicas, name, read_parts(file, seconds), how, seconds=seconds

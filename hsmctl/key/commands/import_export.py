@@ -29,7 +29,6 @@ from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
-from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attribute_warnings, parse_attributes, with_secret_defaults
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
@@ -162,7 +161,7 @@ def import_key(
 @with_token_options
 def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a public key or certificate. For private and secret keys, use `key wrap`."""
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     found, data = session.connection.use(KeyMove).public(
         choice.single_token(name.uri), name, encoding, seconds=choice.seconds
     )

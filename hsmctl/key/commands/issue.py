@@ -21,7 +21,6 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import CertificateFacts
-from hsmctl.token.rules.key_name import KeyName
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +101,7 @@ def issue_certificate(
     Only the public key, the subject and the alternative names are taken from the request; --for decides what the
     certificate permits. It never expires after its CA, and it is recorded in the journal.
     """
-    name, profile = KeyName.parse(key), CertificateProfile(purpose)
+    name, profile = choice.key_name(key), CertificateProfile(purpose)
     order = CertificateOrder(
         profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
 from hsmctl.base.text_format import brief
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris, uri_of
 
@@ -32,6 +34,46 @@ class KeyRow:
     fingerprint: bytes | None
     uri: str
     """PKCS#11 URI (RFC 7512)."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeySharing:
+    """Who can use a key of a cluster, as cloudhsm-cli reports it."""
+
+    reference: str
+    owner: str
+    shared_with: tuple[str, ...]
+    shared_on_some_hsms: tuple[str, ...]
+    """Those of these users that not every HSM shares it with."""
+    use_quorum: int | None
+    """Approvals needed to use the key; null if that is unknown."""
+    manage_quorum: int | None
+    """Approvals needed to change, share or wrap the key; null if that is unknown."""
+
+    @classmethod
+    def of(cls, report: ReportedKey) -> KeySharing:
+        """The part of a report that PKCS#11 does not show."""
+        return cls(
+            reference=report.reference,
+            owner=", ".join(report.owners),
+            shared_with=tuple(sorted(report.shared)),
+            shared_on_some_hsms=tuple(sorted(user for user, coverage in report.shared.items() if coverage != FULL)),
+            use_quorum=report.use_quorum,
+            manage_quorum=report.manage_quorum,
+        )
+
+    @property
+    def cells(self) -> Mapping[str, str]:
+        """Its texts by `SHARING_TITLES`."""
+        users = (user + " (on some HSMs)" * (user in self.shared_on_some_hsms) for user in self.shared_with)
+        use, manage = ("unknown" if each is None else each for each in (self.use_quorum, self.manage_quorum))
+        quorum = f"use {use}, manage {manage}" if use or manage else "none"
+        return dict(
+            zip(SHARING_TITLES, (self.reference, self.owner, ", ".join(users) or "nobody", quorum), strict=True)
+        )
+
+
+SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
 
 
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
@@ -73,13 +115,19 @@ COLUMNS = ("label", "type", "class", "id", "fingerprint", "attributes")
 """Column names in a filter."""
 
 
-def key_table(keys: Sequence[KeyRow], page: Page) -> list[str]:
-    """The rows as a table."""
+def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None) -> list[str]:
+    """The rows as a table; `sharing`, by URI, adds its columns."""
+    cells = {uri: each.cells for uri, each in (sharing or {}).items()}
+
+    def reported(title: str) -> Column[KeyRow]:
+        return Column(title=title.upper(), cell=lambda shown: cells.get(shown.uri, {}).get(title, "–"))
+
     columns: tuple[Column[KeyRow], ...] = (
         Column(title="LABEL", cell=lambda shown: brief(shown.label) or "–", shrinks=True),
         Column(title="TYPE", cell=lambda shown: shown.algorithm or "–"),
         Column(title="CLASS", cell=lambda shown: shown.object_class),
         Column(title="ID", cell=lambda shown: shown.key_id.hex() or "–", shrinks=True),
+        *map(reported, SHARING_TITLES if cells else ()),
         Column(title="FINGERPRINT", cell=fingerprint, wide=True),
         Column(title="ATTRIBUTES", cell=lambda shown: " ".join(shown.attributes), wide=True),
     )

@@ -3,25 +3,37 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 import click
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.row_filter import Filter, searchable
-from hsmctl.base.text_format import counted_of, shortened, user_names
+from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
+from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.key_table import COLUMNS, KeyRow, filter_cells, fingerprint, key_row, key_rows, key_table
+from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.commands.key_table import (
+    COLUMNS,
+    KeyRow,
+    KeySharing,
+    filter_cells,
+    fingerprint,
+    key_row,
+    key_rows,
+    key_table,
+)
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.keys import Keys
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import Key
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_pairs import JoinedBy, group_of
+from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -45,6 +57,10 @@ class KeyList:
     keys: tuple[KeyRow, ...]
     seen: int
     """Objects that this user sees, before filter and limit."""
+    sharing: Mapping[str, KeySharing] | None = None
+    """By the keys' URIs; null if it was not asked for, is unknown, or the token is not a cluster."""
+    sharing_unknown: str | None = None
+    """Why cloudhsm-cli could not be asked."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +71,13 @@ class KeyShown:
     key: KeyRow
     values: Mapping[str, bytes]
     """Public values, such as modulus or ec_point."""
+    other_half: str | None = None
+    """The URI of the other key of its pair."""
+    joined_by: JoinedBy | None = None
+    sharing: KeySharing | None = None
+    """Null if it is unknown, or the token is not a cluster."""
+    sharing_unknown: str | None = None
+    """Why it is unknown."""
 
 
 @verb(
@@ -73,13 +96,27 @@ class KeyShown:
 )
 @click.option("--sort", type=click.Choice(list(_SORTS)), default="label", show_default=True, help="Sort order.")
 @click.option("--limit", type=click.IntRange(1), metavar="N", help="Maximum number of keys.")
+@click.option(
+    "--sharing",
+    is_flag=True,
+    help="Ask cloudhsm-cli for key-references, owners, sharing and quorum values, as -o wide does.",
+)
 @timeout_option("30s")
 def list_keys(
-    session: Session, cluster: str | None, on: str | None, terms: str, sort: str, limit: int | None, deadline: float
+    session: Session,
+    cluster: str | None,
+    on: str | None,
+    terms: str,
+    sort: str,
+    limit: int | None,
+    deadline: float,
+    *,
+    sharing: bool,
 ) -> int:
     """List the keys that the context's user sees."""
     choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-    return session.show(LIST, _list(choice, terms, sort, limit))
+    found = _list(choice, terms, sort, limit, sharing=sharing)
+    return session.show(replace(LIST, nothing=_no_match(found, terms)) if found.seen else LIST, found)
 
 
 @verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name")
@@ -87,7 +124,7 @@ def list_keys(
 @with_token_options
 def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> int:
     """List the keys that match all terms. Exit code 1 if there are none."""
-    found = _list(choice, " ".join(terms), "label", None)
+    found = _list(choice, " ".join(terms), "label", None, sharing=False)
     return session.show(FOUND, found, code=ExitCode.OK if found.keys else ExitCode.NO)
 
 
@@ -95,31 +132,68 @@ def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> 
     "show",
     "hsmctl key show db-kek-001",
     "hsmctl key show 'pkcs11:object=tls;type=public' -o json",
+    "hsmctl key show 0x00000000001a2b3c",
     "hsmctl key show id:0a01 --on hsm-aaaaaaaaaaa",
 )
 @click.argument("key", type=Completed("key"))
 @with_token_options
 def show_key(session: Session, choice: TokenChoice, key: str) -> int:
-    """Show one key with its attributes and public values."""
-    name = KeyName.parse(key)
+    """Show one key with its attributes and public values; on a cluster also its owner, sharing and quorum values."""
+    name = choice.key_name(key)
 
-    def look(replica: Replica, token: Token) -> KeyShown:
+    def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
         found = find_one(token, name, where=replica.name)
-        shown = key_row(found, choice.label(replica), name.uri.fingerprint)
-        return KeyShown(replica=replica.name, key=shown, values=token.objects.values(found))
+        row = key_row(found, choice.label(replica), name.uri.fingerprint)
+        shown = KeyShown(replica=replica.name, key=row, values=token.objects.values(found))
+        if found.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
+            shown = _with_other_half(shown, found, token.inventory().keys)
+        return replica, found, shown
 
-    return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look))
+    replica, found, shown = session.connection.token_opener.look(choice.replicas(name.uri), choice.seconds, look)
+    if replica.cluster_id and found.key_type:
+        sharing, why = _sharing(choice, replica, [found], [shown.key])
+        own = (sharing or {}).get(shown.key.uri)
+        shown = replace(
+            shown, sharing=own, sharing_unknown=None if own else why or "cloudhsm-cli does not list it once"
+        )
+    return session.show(SHOWN, shown)
 
 
-def _list(choice: TokenChoice, query: str, sort: str, limit: int | None) -> KeyList:
+def _with_other_half(shown: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
+    private, public, joined_by = group_of(key, keys)
+    others = [private] if key in public else public
+    return replace(shown, other_half=exact_uris(keys)(others[0]), joined_by=joined_by) if len(others) == 1 else shown
+
+
+def _sharing(
+    choice: TokenChoice, replica: Replica, keys: Sequence[Key], rows: Sequence[KeyRow]
+) -> tuple[dict[str, KeySharing] | None, str | None]:
+    """The sharing of keys by the URIs of their rows, or why it is unknown."""
+    try:
+        reports = choice.session.connection.use(ClusterKeys).reports(replica, keys, choice.seconds)
+    except HsmctlError as error:
+        return None, f"{error.what}: {error.why}"
+    return {row.uri: KeySharing.of(report) for row, report in zip(rows, reports, strict=True) if report}, None
+
+
+def _no_match(found: KeyList, terms: str) -> str:
+    return f"none of the {counted(found.seen, 'object')} on {found.replica} matches the filter {shell_word(terms)}"
+
+
+def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool) -> KeyList:
     wanted = Filter.parse(query, COLUMNS)
     if query.strip() and not wanted:
         raise UsageError(f"--filter {query}", "it has no search terms", "--filter 'db-* class:secret'")
     listing = choice.session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
     label = choice.label(listing.replica)
     inventory = listing.inventory
-    rows = key_rows(sorted(inventory.keys, key=_SORTS[sort]), label)
+    keys = sorted(inventory.keys, key=_SORTS[sort])
+    rows = key_rows(keys, label)
     kept = [each for each in rows if wanted.keeps(searchable(filter_cells(each)))] if wanted else rows
+    known, why = None, None
+    if kept and listing.replica.cluster_id and (sharing or choice.session.out.format is Format.WIDE):
+        known, why = _sharing(choice, listing.replica, keys, rows)
+        known = known and {row.uri: known[row.uri] for row in kept[:limit] if row.uri in known}
     return KeyList(
         replica=listing.replica.name,
         user=inventory.user,
@@ -127,13 +201,16 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None) -> KeyL
         total=inventory.total,
         keys=tuple(kept[:limit]),
         seen=len(rows),
+        sharing=known,
+        sharing_unknown=why,
     )
 
 
 def _list_lines(found: KeyList, page: Page) -> list[str]:
     scope = f"{counted_of(found.seen, found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
     shown = f"{len(found.keys):,} shown; " if len(found.keys) < found.seen else ""
-    return [*key_table(found.keys, page), "", shown + scope]
+    unknown = [f"Owners, sharing and quorum values are unknown: {found.sharing_unknown}"] * bool(found.sharing_unknown)
+    return [*key_table(found.keys, page, found.sharing), "", shown + scope, *unknown]
 
 
 def _shown_lines(found: KeyShown, page: Page) -> list[str]:
@@ -146,6 +223,9 @@ def _shown_lines(found: KeyShown, page: Page) -> list[str]:
         ("fingerprint", fingerprint(key)),
         ("attributes", " ".join(key.attributes)),
         ("uri", key.uri),
+        *([("other half", f"{found.other_half} (joined by {found.joined_by})")] if found.other_half else ()),
+        *(found.sharing.cells.items() if found.sharing else ()),
+        *([("owner, sharing", f"unknown: {found.sharing_unknown}")] if found.sharing_unknown else ()),
         ("seen on", found.replica),
     ]
     width = None if page.wide else 64

@@ -27,7 +27,6 @@ from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeyUse
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
 from hsmctl.token.rules.key import ObjectClass
-from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
@@ -146,7 +145,7 @@ def verify_file(
     session: Session, choice: TokenChoice, key: str, file: str, signature: str, options: SignatureOptions
 ) -> int:
     """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     raw = read_all(signature, "signature", choice.seconds)
     why = session.connection.use(KeyUse).why_invalid(
@@ -160,7 +159,7 @@ def _sign(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, options: SignatureOptions
 ) -> int:
 
-    name = KeyName.parse(key)
+    name = choice.key_name(key)
     replicas, seconds = choice.single_token(name.uri), time_for(file, choice.seconds)
     made = session.connection.use(KeyUse).sign(replicas, name, read_parts(file, seconds), options, seconds=seconds)
     if out is not None:

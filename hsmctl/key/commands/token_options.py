@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 
 import click
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session, named
+from hsmctl.key.cluster_keys import QUORUM_REFUSALS, ClusterKeys
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
@@ -29,11 +32,32 @@ class TokenChoice:
     cluster: str | None
     name: str | None
     time_limit: float
+    names: list[KeyName] = field(default_factory=list, compare=False)
+    """The keys that the command has named."""
 
     @property
     def seconds(self) -> float:
         """What is left of the time limit; at least a sixth of it, because a prompt may have used it up."""
         return max(self.time_limit / 6, self.time_limit - self.session.age())
+
+    def key_name(self, text: str) -> KeyName:
+        """Parse the name of a key; a key-reference is looked up with cloudhsm-cli."""
+        name = KeyName.parse(text)
+        if name.reference:
+            name = self.session.connection.use(ClusterKeys).resolved(self.replicas(), name, self.seconds)
+        self.names.append(name)
+        return name
+
+    @contextmanager
+    def quorum_explained(self) -> Iterator[None]:
+        """If the library refuses something and a named key has a quorum, say so."""
+        try:
+            yield
+        except DeviceError as error:
+            keys = self.session.connection.use(ClusterKeys)
+            for name in self.names if error.ckr in QUORUM_REFUSALS else ():
+                keys.explain_quorum(self.replicas(name.uri), name, error, self.seconds)
+            raise
 
     def of(self, uri: Uri) -> TokenChoice:
         """The choice with the token that a URI names, if it names one.
@@ -156,7 +180,8 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
     @functools.wraps(function)
     def call(session: Session, *, cluster: str | None, on: str | None, deadline: float, **typed: object) -> int:
         choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
-        return function(session, choice=choice, **typed)
+        with choice.quorum_explained():
+            return function(session, choice=choice, **typed)
 
     for option in (
         timeout_option("30s"),

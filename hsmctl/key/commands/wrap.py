@@ -18,7 +18,6 @@ from hsmctl.key.import_export import KeyMove
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import KeyKind
-from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
@@ -77,7 +76,7 @@ def wrap_key(
 ) -> int:
     """Export a key, wrapped with another key of the same token."""
     check_change_allowed(session, choice, break_glass)
-    name, wrapping = KeyName.parse(key), KeyName.parse(by)
+    name, wrapping = choice.key_name(key), choice.key_name(by)
     made = session.connection.use(KeyMove).wrap(
         choice.of(wrapping.uri).single_token(name.uri),
         name,
@@ -113,7 +112,7 @@ def unwrap_key(
 ) -> int:
     """Import a wrapped key. It becomes sensitive, and extractable only with --extractable."""
     check_change_allowed(session, choice, break_glass)
-    data, unwrapping = read_all(file, "wrapped key", choice.seconds), KeyName.parse(by)
+    data, unwrapping = read_all(file, "wrapped key", choice.seconds), choice.key_name(by)
     choice = choice.of(unwrapping.uri)
     key = session.connection.use(KeyMove).unwrap(
         choice.single_token(),

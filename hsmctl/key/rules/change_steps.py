@@ -27,6 +27,8 @@ class KeyAction(StrEnum):
     DELETE_KEY = "delete-key"
     CHANGE_KEY = "change-key"
     COPY_KEY = "copy-key"
+    SHARE_KEY = "share-key"
+    UNSHARE_KEY = "unshare-key"
     WAIT_KEYS = "wait-keys"
 
 

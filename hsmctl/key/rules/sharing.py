@@ -27,7 +27,7 @@ def reports_of(keys: Iterable[ReportedKey]) -> Reports:
     """cloudhsm-cli's reports by PKCS#11 identity."""
     found: dict[Identity, list[ReportedKey]] = defaultdict(list)
     for key in keys:
-        identity = _identity(key)
+        identity = reported_identity(key)
         if identity is not None:
             found[identity].append(key)
     return found
@@ -62,7 +62,7 @@ def sharing_check(reports: Reports | Doubt, few: int, guarded: Sequence[str]) ->
 
 
 def _unshare(key: ReportedKey) -> str:
-    return f"cloudhsm-cli key unshare --filter key-reference={key.reference} --username NAME --role crypto-user"
+    return f"hsmctl key unshare {key.reference} --with USER"
 
 
 def _check_approvals(key: ReportedKey) -> RuleCheckResult:
@@ -82,7 +82,7 @@ def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
     )
 
 
-def _identity(key: ReportedKey) -> Identity | None:
+def reported_identity(key: ReportedKey) -> Identity | None:
     """The PKCS#11 identity of a reported key; None for other objects."""
     try:
         key_id = bytes.fromhex(str(key.attributes.get("id", "")).removeprefix("0x"))

@@ -27,7 +27,6 @@ from hsmctl.kms.keys import KmsKeys
 from hsmctl.kms.rules.importable import USAGES
 from hsmctl.kms.rules.key import NewKmsKey, alias_name
 from hsmctl.kms.store_checks import StoreChecks
-from hsmctl.token.rules.key_name import KeyName
 
 _LONGEST_POLICY = 131_072
 _key_argument = click.argument("kms_key")
@@ -98,7 +97,7 @@ def import_key(
         raise UsageError(
             "--into", "--for, --alias, --description, --policy and --tag are for new keys", "leave them out"
         )
-    use, name, end = session.connection.use, KeyName.parse(key), _expiry(expires, session.connection.clock.now())
+    use, name, end = session.connection.use, choice.key_name(key), _expiry(expires, session.connection.clock.now())
 
     def plan() -> Plan:
         target = None if into is None else use(KmsKeyReader).find(into)

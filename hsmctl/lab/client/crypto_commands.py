@@ -14,7 +14,8 @@ def sign(session: ToolSession, asked: ParsedCommand) -> Data:
     """Sign data."""
     cluster = session.connect_logged_in(asked)
     reference = key_commands.select_key(session, cluster, asked.many("key-filter"))
-    answer = key_commands.ask_one(cluster, "key use", action="sign", reference=reference, **_what(session, asked))
+    what = {**_what(session, asked), **session.approval(asked)}
+    answer = key_commands.ask_one(cluster, "key use", action="sign", reference=reference, **what)
     return {"key-reference": reference, "signature": answer["result"]}
 
 
@@ -36,7 +37,13 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
     )
     algorithm = asked.command.path[-1]
     answer = key_commands.ask_one(
-        cluster, "key use", action="wrap", reference=wrapping, payload=payload, algorithm=algorithm
+        cluster,
+        "key use",
+        action="wrap",
+        reference=wrapping,
+        payload=payload,
+        algorithm=algorithm,
+        **session.approval(asked),
     )
     data = {"payload_key_reference": payload, "wrapping_key_reference": wrapping}
     if asked.typed("path"):  # UNCONFIRMED: whether the data is printed, too
@@ -50,13 +57,14 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     if kind not in ("aes", "generic-secret"):
         raise CommandError(f"Unwrapping {kind} is not emulated")
     reference = key_commands.select_key(session, cluster, asked.many("filter"))
-    what = {"algorithm": asked.command.path[-1], "data": _given(session, asked, "data")}
+    what = {"algorithm": asked.command.path[-1], "data": _given(session, asked, "data"), **session.approval(asked)}
     value = key_commands.ask_one(cluster, "key use", action="unwrap", reference=reference, **what)["result"]
     given = key_generate_commands.attributes(asked.many("attributes"))
     wanted = {
         "kind": kind,
         "size": str(8 * len(base64.b64decode(value))) if kind == "aes" else "256",
         "value": value,
+        **key_generate_commands.quorum_values(asked),
         **key_generate_commands.description(asked.text("label"), given),
         "attributes": {"secret-key": {"local": "false", **key_generate_commands.changeable(given)}},
     }

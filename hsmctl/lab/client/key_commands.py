@@ -64,14 +64,15 @@ def set_attribute(session: ToolSession, asked: ParsedCommand) -> Data:
     """Set an attribute on every HSM that has the key."""
     cluster, reference = _selected(session, asked)
     args = {"reference": reference, "name": asked.text("name"), "value": asked.text("value")}
-    cluster.change("key set", args, settled="missing")
+    cluster.change("key set", {**args, **session.approval(asked)}, settled="missing")
     return {"message": "Attribute set successfully"}
 
 
 def share(session: ToolSession, asked: ParsedCommand) -> Data:
     """Share a key with another crypto user."""
     cluster, reference = _selected(session, asked)
-    cluster.change("key share", {"reference": reference, "username": asked.text("username").lower()}, settled="missing")
+    args = {"reference": reference, "username": asked.text("username").lower()}
+    cluster.change("key share", {**args, **session.approval(asked)}, settled="missing")
     return {"message": "Key shared successfully"}
 
 
@@ -79,7 +80,7 @@ def unshare(session: ToolSession, asked: ParsedCommand) -> Data:
     """Stop sharing a key with a user."""
     cluster, reference = _selected(session, asked)
     args = {"reference": reference, "username": asked.text("username").lower()}
-    cluster.change("key unshare", args, settled="missing")
+    cluster.change("key unshare", {**args, **session.approval(asked)}, settled="missing")
     return {"message": "Key unshared successfully"}  # UNCONFIRMED wording
 
 
@@ -231,6 +232,7 @@ def _common_attributes(said: Said) -> Mapping[str, object]:
 
 
 def _key_info(said: Said, of: int) -> dict[str, object]:
+    manage, use = said[0].get("quorum", (0, 0))
     sharers = dict.fromkeys(user for each in said for user in each["shared"])
     return {
         "key-owners": [{"username": said[0]["owner"], "key-coverage": coverage(len(said), of)}],
@@ -238,7 +240,7 @@ def _key_info(said: Said, of: int) -> dict[str, object]:
             {"username": user, "key-coverage": coverage(sum(user in each["shared"] for each in said), of)}
             for user in sharers
         ],
-        "key-quorum-values": {"manage-key-quorum-value": 0, "use-key-quorum-value": 0},
+        "key-quorum-values": {"manage-key-quorum-value": manage, "use-key-quorum-value": use},
         "cluster-coverage": coverage(len(said), of),
     }
 

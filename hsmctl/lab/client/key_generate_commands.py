@@ -86,7 +86,9 @@ def create_keys(
     for username in sharers:
         for kind, reference in references.items():
             if kind != "public-key":
-                cluster.change("key share", {"reference": reference, "username": username}, settled="missing")
+                cluster.change(
+                    "key share", {"reference": reference, "username": username, "is_new": True}, settled="missing"
+                )
     found = collect_keys(cluster, full=True, references=list(references.values()))
     return {
         kind: key_entry(reference, found[reference], len(cluster.hsms), full=True)
@@ -122,7 +124,12 @@ def _create_secret_key(
     cluster = _connect(session, asked)
     given = attributes(asked.many("attributes"))
     full = {**dict.fromkeys(_USES, "false"), **_SENSITIVE, **usual, **changeable(given)}
-    wanted = {**wanted, **description(asked.text("label"), given), "attributes": {"secret-key": full}}
+    wanted = {
+        **wanted,
+        **quorum_values(asked),
+        **description(asked.text("label"), given),
+        "attributes": {"secret-key": full},
+    }
     return {"key": create_keys(session, cluster, wanted, asked.many("share-crypto-users"))["secret-key"]}
 
 
@@ -133,9 +140,27 @@ def _create_pair(session: ToolSession, asked: ParsedCommand, wanted: Mapping[str
         "public-key": {**dict.fromkeys(_USES, "false"), "label": asked.text("public-label"), **public},
         "private-key": {**dict.fromkeys(_USES, "false"), **_SENSITIVE, **changeable(private)},
     }
-    wanted = {**wanted, **description(asked.text("private-label"), private), "attributes": halves}
+    wanted = {
+        **wanted,
+        **quorum_values(asked),
+        **description(asked.text("private-label"), private),
+        "attributes": halves,
+    }
     found = create_keys(session, cluster, wanted, asked.many("share-crypto-users"))
     return {"public_key": found["public-key"], "private_key": found["private-key"]}
+
+
+def quorum_values(asked: ParsedCommand) -> dict[str, list[int]]:
+    """The values to manage and to use a new key: both or none, and at most the number of its users."""
+    typed = [asked.text(name) for name in sorted(asked.values) if name.endswith("quorum-value")]
+    if not typed:
+        return {}
+    values = [int(each) if each.isdecimal() else 0 for each in typed]
+    if len(values) != 2 or min(values) < 2:
+        raise CommandError("The manage key and use key quorum values must be set to a value greater than 1")
+    if max(values) > min(8, 1 + len(asked.many("share-crypto-users"))):
+        raise CommandError("Invalid quorum value provided.")
+    return {"quorum": values}
 
 
 def changeable(given: Mapping[str, str]) -> dict[str, str]:
@@ -146,9 +171,6 @@ def changeable(given: Mapping[str, str]) -> dict[str, str]:
 def _connect(session: ToolSession, asked: ParsedCommand) -> ClusterConnections:
     if asked.typed("session"):
         raise CommandError("Session keys are not emulated")
-    for name in asked.values:
-        if name.endswith("quorum-value"):
-            raise CommandError("Key quorum values are not emulated")
     return session.connect_logged_in(asked)
 
 

@@ -9,6 +9,7 @@ import json
 from hsmctl.lab.client.answer import CommandError, Data
 from hsmctl.lab.client.command_parser import ParsedCommand
 from hsmctl.lab.client.hsm_connections import common_value, coverage
+from hsmctl.lab.client.key_commands import select_key
 from hsmctl.lab.client.release import KEY_QUORUM
 from hsmctl.lab.client.session import ToolSession, approval_data, token_file
 
@@ -28,7 +29,9 @@ def generate(session: ToolSession, asked: ParsedCommand) -> Data:
         challenges = [answer["number"] for answer in cluster.ask_all("token open", service=service)]
         session.write_file(path, _approval_file(service, approval_data(challenges)))
     else:
-        raise CommandError(f"Tokens of service {service} are not emulated")
+        reference = select_key(session, cluster, asked.many("filter"))
+        challenges = [each["number"] for each in cluster.ask_all("key token", service=service, reference=reference)]
+        session.write_file(path, _approval_file(service, approval_data(challenges), key_reference=reference))
     return {"path" if session.release >= KEY_QUORUM else "filepath": path}  # `filepath` in the guide of 2023
 
 
@@ -41,7 +44,9 @@ def list_tokens(session: ToolSession, asked: ParsedCommand) -> Data:
             found.setdefault((token["username"], token["service"]), []).append(token)
     return {
         "tokens": [
-            {
+            {"username": username, "service": service, "key-reference": each[0]["reference"], "minimum-token-count": 1}
+            if each[0].get("reference")
+            else {
                 "username": username,
                 "service": service,
                 "approvals-required": common_value([token["required"] for token in each]),
@@ -88,11 +93,12 @@ def set_timeout(session: ToolSession, asked: ParsedCommand) -> Data:
     return "Set token timeout successful"
 
 
-def _approval_file(service: str, data: bytes) -> bytes:
+def _approval_file(service: str, data: bytes, **key: str) -> bytes:
     """The token file for approvers; its token is the digest of the approval data (user guide, quorum token file)."""
     read_json = {
         "version": "2.0",
         "service": service,
+        **key,
         "approval_data": base64.b64encode(data).decode(),
         "token": base64.b64encode(hashlib.sha256(data).digest()).decode(),
         "signatures": [],

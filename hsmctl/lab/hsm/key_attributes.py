@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 
+from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, KeyQuorum
 from hsmctl.lab.hsm.key_value import (
     curve_name,
     decrypted,
@@ -72,6 +73,11 @@ _CURVES = {
 def reference(name: str) -> str:
     """The key-reference for an object file; the same on all HSMs of a cluster and its clones."""
     return f"0x{hashlib.sha256(name.encode()).hexdigest()[:12]:0>16}"
+
+
+def quorum(stored: StoredObject, token_key: bytes) -> KeyQuorum:
+    """The quorum values of a key."""
+    return KeyQuorum.of(decrypted(stored, CKA_QUORUM, token_key))
 
 
 def is_key(stored: StoredObject) -> bool:

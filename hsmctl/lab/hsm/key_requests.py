@@ -12,8 +12,10 @@ from collections.abc import Iterator, Mapping
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes, key_use
 from hsmctl.lab.hsm.administration import Administration, ClientLogin
+from hsmctl.lab.hsm.key_quorum import MANAGEMENT, USAGE, KeyQuorum
 from hsmctl.lab.hsm.keyring import HsmKey
 from hsmctl.lab.hsm.object_file import parse_complete, serialize
+from hsmctl.lab.hsm.quorum import GuardedKey
 from hsmctl.lab.hsm.softhsm import write_object
 from hsmctl.lab.hsm.user import UserRole
 from hsmctl.lab.hsm.user_requests import USERS, Answer, Arguments, Operation
@@ -63,7 +65,30 @@ def _shown(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]
         attributes: Mapping[str, object] = key_attributes.attributes(key.stored, key_of_tokens)
     else:
         attributes = {"label": key_attributes.label(key.stored, key_of_tokens)}
-    return {"reference": key.reference, "owner": key.owner, "shared": key.sharers, "attributes": attributes}
+    shown: dict[str, object] = {
+        "reference": key.reference,
+        "owner": key.owner,
+        "shared": key.sharers,
+        "attributes": attributes,
+    }
+    return {**shown, "quorum": key_attributes.quorum(key.stored, key_of_tokens)} if full else shown
+
+
+def _guarded(hsm: Administration, key: HsmKey, service: str) -> GuardedKey:
+    needed = key_attributes.quorum(key.stored, hsm.node.keyring.token_key).needed(service)
+    return GuardedKey(key.reference, needed, (key.owner, *key.sharers))
+
+
+def _approve(hsm: Administration, client: ClientLogin, key: HsmKey, service: str, args: Arguments) -> None:
+    """Check the approvals that the key's quorum value asks for, and use up the token."""
+    hsm.quorum.approve(client.user, service, args.get("approval"), hsm.users, _guarded(hsm, key, service))
+
+
+def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    service = str(args["service"])
+    with hsm.node.lock:
+        key = _guarded(hsm, hsm.node.keyring.find(str(args["reference"]), client.user), service)
+    return {"number": base64.b64encode(hsm.quorum.open(client.user, service, client.number, key)).decode()}
 
 
 def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
@@ -81,6 +106,8 @@ def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answ
             if args.get("public"):
                 keyring.import_public(key, {part: bytes.fromhex(value) for part, value in args["public"].items()})
             keyring.set_attributes(key, wanted.get(key.kind) or {})
+            if args.get("quorum") and not key.public:
+                keyring.set_quorum(key, KeyQuorum(*args["quorum"]))
 
     names = hsm.node.make(client.user, args, set_attributes)
     made = [keyring.named(client.user, name) for name in names]
@@ -112,6 +139,7 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
             raise Refused("", f"Attribute {name} can not be set to {value}")
         if not key.stored.boolean(key_attributes.FLAGS["modifiable"]):
             raise Refused("", "The key is not modifiable")
+        _approve(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.set_attributes(key, {name: value})
         hsm.node.lock.look_again()
     hsm.log_key_change("modify", key.name)
@@ -122,6 +150,8 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     user = _sharer(hsm, args["username"])
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        if not args.get("is_new"):
+            _approve(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.share(key, user)
         hsm.node.lock.look_again()
     hsm.log_key_change("share", key.name)
@@ -131,6 +161,7 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
 def _unshare(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        _approve(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.unshare(key, str(args["username"]).lower())
         hsm.node.lock.look_again()
     hsm.log_key_change("share", key.name)
@@ -150,6 +181,9 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
         keyring = hsm.node.keyring
         key = keyring.find(str(args["reference"]), client.user)
         payload = keyring.owned(str(args["payload"]), client.user) if args.get("payload") else None
+    if args["action"] in ("sign", "wrap", "unwrap"):
+        for each in filter(None, (key, payload)):
+            _approve(hsm, client, each, USAGE if args["action"] == "sign" else MANAGEMENT, args)
     result = key_use.use(key.stored, payload.stored if payload else None, args, keyring.token_key)
     if args["action"] in ("wrap", "unwrap"):
         hsm.log_key_change(args["action"], *(each.name for each in (payload, key) if each))
@@ -199,6 +233,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "key set": (USERS, _set_attribute),
     "key share": (_CRYPTO_USERS, _share),
     "key unshare": (_CRYPTO_USERS, _unshare),
+    "key token": (_CRYPTO_USERS, _open_token),
     "key use": (_CRYPTO_USERS, _use),
     "key read": (USERS, _read),
     "key write": (USERS, _write),

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes
+from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, KeyQuorum
 from hsmctl.lab.hsm.key_value import octet_string, secret_check_value, stored_values
 from hsmctl.lab.hsm.object_file import (
     CKA_CHECK_VALUE,
@@ -125,6 +126,12 @@ class Keyring:
         for user in (key.owner, *key.sharers):
             stored = read_object(self._tokens / user, key.name)
             write_object(self._tokens / user, key.name, StoredObject(stored.generation, {**stored.attributes, **edit}))
+
+    def set_quorum(self, key: HsmKey, quorum: KeyQuorum) -> None:
+        """Set the quorum values of a new key."""
+        stored = read_object(self._tokens / key.owner, key.name)
+        edit = stored_values(stored, {CKA_QUORUM: quorum.stored}, self.token_key)
+        write_object(self._tokens / key.owner, key.name, StoredObject(stored.generation, {**stored.attributes, **edit}))
 
     def import_secret(self, key: HsmKey, kind: str, value: bytes) -> None:
         """Replace value and type of a new secret key; this is how keys are imported."""

@@ -21,6 +21,7 @@ from hsmctl.lab.client.configuration_file import Installation, LibrarySettings, 
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm import library_mechanisms as mechanisms
 from hsmctl.lab.hsm import library_templates as templates
+from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, MANAGEMENT, USAGE, KeyQuorum
 from hsmctl.lab.hsm.library_calls import (
     NO,
     UNAVAILABLE,
@@ -94,6 +95,7 @@ class Library:
         self._bypassed = False
         self._slots: dict[int, int] = {}
         self._forms: dict[int, Form] = {}
+        self._quorums: dict[int, KeyQuorum] = {}
         self._found: dict[int, list[int]] = {}
         self._foreign: dict[int, set[int]] = {}
         """By slot: the public keys of other users that it has found."""
@@ -160,7 +162,7 @@ class Library:
             return Ckr.GENERAL_ERROR
 
     def _initialize(self, arguments: int) -> None:
-        for by_handle in (self._slots, self._forms, self._found, self._foreign, self._operations):
+        for by_handle in (self._slots, self._forms, self._quorums, self._found, self._foreign, self._operations):
             by_handle.clear()
         self._softhsm.call("C_Initialize", arguments)
 
@@ -266,6 +268,7 @@ class Library:
 
     def _wrap(self, session: int, mechanism: int, by: int, key: int, address: int, length: int) -> None:
         self._check_available(session, by)
+        self._check_no_quorum(session, MANAGEMENT, by, key)
         how = Mechanism.at(mechanism)
         if not address:  # a wrap that only measures must not use up the IV
             words(length)[0] = 8192
@@ -276,6 +279,7 @@ class Library:
         self, session: int, mechanism: int, by: int, data: int, length: int, address: int, count: int, made: int
     ) -> None:
         self._check_available(session, by)
+        self._check_no_quorum(session, MANAGEMENT, by)
         template = template_at(address, count)
         template = self._template(Call.UNWRAP, Form.of(template), template)
         mechanisms.KeyWraps(self._softhsm, session).unwrap(
@@ -298,6 +302,7 @@ class Library:
         how = Mechanism.at(mechanism)
         native = mechanisms.for_softhsm(how, signs=use in ("Sign", "Verify"))
         self._check_available(session, key)
+        self._check_no_quorum(session, USAGE, key)
         if self._fips and (use, how.number) == ("Sign", mechanisms.ECDSA_SHA1):
             raise Failed(Ckr.FUNCTION_FAILED)
         if (use, how.number) == ("Encrypt", mechanisms.GCM):
@@ -354,6 +359,14 @@ class Library:
         kms = self._record.tokens.get("kmsuser")
         if kms is None or kms.slot != self._slots[session]:
             raise Failed(Ckr.FUNCTION_FAILED)
+
+    def _check_no_quorum(self, session: int, service: str, *keys: int) -> None:
+        """PKCS#11 cannot pass approvals. UNCONFIRMED: the return value."""
+        for key in keys:
+            if key not in self._quorums:
+                self._quorums[key] = KeyQuorum.of(self._softhsm.read(session, key, CKA_QUORUM))
+            if self._quorums[key].needed(service):
+                raise Failed(Ckr.FUNCTION_FAILED)
 
     def _lacks_second_hsm(self) -> bool:
         return self._cluster.settings.availability_check and self._cluster.hsms < 2

@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -36,6 +36,17 @@ class OpenToken:
     born: float
     client: int
     """The number of the connection with which it ends."""
+    key: GuardedKey | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class GuardedKey:
+    """The key that a token of a key service is for."""
+
+    reference: str
+    needed: int
+    approvers: Collection[str]
+    """Its owner and the users with whom it is shared."""
 
 
 class Quorum:
@@ -46,14 +57,19 @@ class Quorum:
         self._clock = clock
         self._tokens: tuple[OpenToken, ...] = ()
 
-    def open(self, user: str, service: str, client: int) -> bytes:
+    def open(self, user: str, service: str, client: int, key: GuardedKey | None = None) -> bytes:
         """Create a token and return its number. UNCONFIRMED: the wording of the refusals."""
-        if self._policies().quorum[service] <= OFF:
+        if self._needed(service, key) <= OFF:
             raise Refused("", f"No quorum token can be generated while the quorum value of service {service} is {OFF}")
         if any((each.user, each.service) == (user, service) for each in self._valid()):
             raise Refused("", f"A quorum token for service {service} is already active. Delete it first")
         made = OpenToken(
-            user=user, service=service, number=secrets.token_bytes(NUMBER_BYTES), born=self._clock(), client=client
+            user=user,
+            service=service,
+            number=secrets.token_bytes(NUMBER_BYTES),
+            born=self._clock(),
+            client=client,
+            key=key,
         )
         self._tokens = (*self._tokens, made)
         return made.number
@@ -64,7 +80,8 @@ class Quorum:
             {
                 "username": each.user,
                 "service": each.service,
-                "required": self._policies().quorum[each.service],
+                "required": self._needed(each.service, each.key),
+                "reference": each.key and each.key.reference,
                 "seconds": max(0, int(self._seconds_left(each))),
                 "number": each.number.hex(),
             }
@@ -79,18 +96,26 @@ class Quorum:
         """Remove the tokens of a user, or all if None."""
         self._tokens = () if user is None else tuple(each for each in self._tokens if each.user != user)
 
-    def approve(self, user: str, service: str, approval: Mapping[str, Any] | None, users: HsmUsers) -> bool:
+    def approve(
+        self,
+        user: str,
+        service: str,
+        approval: Mapping[str, Any] | None,
+        users: HsmUsers,
+        key: GuardedKey | None = None,
+    ) -> bool:
         """Check the approvals for an operation of a service; True if a token was used, False if none is needed."""
-        needed = self._policies().quorum[service]
+        needed = self._needed(service, key)
         if needed <= OFF:
             return False
         if approval is None:
-            raise Refused("", APPROVAL_REQUIRED)
+            raise Refused("", QUORUM_FAILED if key else APPROVAL_REQUIRED)
         data, given = _decoded(approval.get("data")), list(approval.get("signatures") or ())
         if not given:
             raise Refused("", NO_SIGNATURES)
         own = [each for each in self._tokens if (each.user, each.service) == (user, service) and each.number in data]
-        approvers = _approvers(users, given, hashlib.sha256(data).digest())
+        own = [each for each in own if (each.key and each.key.reference) == (key and key.reference)]
+        approvers = _approvers(users, given, hashlib.sha256(data).digest(), key)
         if not own or approvers is None:
             raise Refused("", WRONG_SIGNATURE)
         if own[0] not in self._valid():
@@ -100,6 +125,9 @@ class Quorum:
             raise Refused("", f"Too few quorum approvals: {counts}")
         self._tokens = tuple(each for each in self._tokens if each not in own)
         return True
+
+    def _needed(self, service: str, key: GuardedKey | None) -> int:
+        return key.needed if key else self._policies().quorum[service]
 
     def _valid(self) -> tuple[OpenToken, ...]:
         self._tokens = tuple(each for each in self._tokens if self._seconds_left(each) > 0)
@@ -138,12 +166,16 @@ def check_challenge(public_key: str | None, number: bytes | None, tokens: object
     raise Refused("", "The token file holds no token of this HSM")
 
 
-def _approvers(users: HsmUsers, given: list[Mapping[str, Any]], digest: bytes) -> set[str] | None:
-    """The admins who signed the digest; None if a signature is not that of the named admin."""
-    names = set()
+def _approvers(
+    users: HsmUsers, given: list[Mapping[str, Any]], digest: bytes, key: GuardedKey | None
+) -> set[str] | None:
+    """The admins, or users of the key, who signed the digest; None if a signature is not that of the named one."""
+    names, role = set(), UserRole.CRYPTO_USER if key else UserRole.ADMIN
     for each in given:
         user = users.get(str(each.get("username")))
-        if user is None or user.role is not UserRole.ADMIN or not user.quorum or not user.public_key:
+        if user is None or user.role is not role or not user.quorum or not user.public_key:
+            return None
+        if key and (user.name not in key.approvers or each.get("role") != role):
             return None
         if not verify_signature(user.public_key, digest, _decoded(each.get("signature"))):
             return None

@@ -165,7 +165,7 @@ class MemorySession:
         assert factor.sign(sha256(b"registration").digest())
         self._cluster.each(lambda users: users.update({self._user: replace(users[self._user], quorum=True)}))
 
-    def new_token(self, service: QuorumTopic) -> Approval:
+    def new_token(self, service: str, reference: str = "") -> Approval:
         one = (self._user, service) in self._cluster.tokens.values()
         if one or (self._cluster.one_token and service in {each for _, each in self._cluster.tokens.values()}):
             raise Conflict("cloudhsm-cli", "a token of this service is active", "delete it first")
@@ -204,7 +204,8 @@ class MemorySession:
 
     def keys(self, only: Mapping[str, str] | None = None) -> tuple[tuple[ReportedKey, ...], int | None]:
         wanted = (only or {}).items()
-        found = tuple(key for key in self._cluster.keys if all(key.attributes.get(k) == v for k, v in wanted))
+        listed = ((key, {"key-reference": key.reference, **key.attributes}) for key in self._cluster.keys)
+        found = tuple(key for key, values in listed if all(values.get(k) == v for k, v in wanted))
         return found, len(found)
 
     def reference_pem(self, reference: str) -> str:

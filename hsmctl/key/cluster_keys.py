@@ -1,0 +1,124 @@
+"""What only cloudhsm-cli knows about a cluster's keys: key-references, owners, sharing and quorum values.
+
+PKCS#11 shows none of them, so a key is matched by its class, id and label, and if need be by its fingerprint.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from hsmctl.agent.object_reader import usual_encoding
+from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
+from hsmctl.base.pem import from_hex
+from hsmctl.connection import Service
+from hsmctl.host.rules.quorum import approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import Role
+from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
+from hsmctl.sync.key_coverage import reported_keys
+from hsmctl.token.rules.key import Key, Material, MaterialKind, ObjectClass
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
+
+QUORUM_REFUSALS = ("CKR_FUNCTION_FAILED", "CKR_FUNCTION_REJECTED", "CKR_ACTION_PROHIBITED", "CKR_USER_NOT_LOGGED_IN")
+"""UNCONFIRMED: AWS does not document what its library returns for a key that needs approvals."""
+_GUARDED = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+
+
+class ClusterKeys(Service):
+    """Asks cloudhsm-cli about keys, as the crypto user of a replica. No key is used."""
+
+    @contextmanager
+    def session(self, replica: Replica, seconds: float) -> Iterator[tuple[CliConsole, CliSession]]:
+        """Log in on the first client host that answers."""
+        login = self.connection.login(replica)
+        with (
+            alarm(seconds, time_limit_error),
+            self.connection.console.open(replica.cluster_id) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
+            yield console, session
+
+    def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[ReportedKey | None]:
+        """The report of each key; None if cloudhsm-cli lists none for it, or several."""
+        with self.session(replica, seconds) as (_, session):
+            listed = reported_keys(session, keys[0].identity) if len(keys) == 1 else session.keys()[0]
+        reports = reports_of(listed)
+        return [found[0] if len(found := matching(key, reports)) == 1 else None for key in keys]
+
+    def resolved(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
+        """The name by which PKCS#11 finds the key with a key-reference; a label that looks like one comes first.
+
+        Raises:
+            Conflict: No key has this key-reference, or PKCS#11 cannot tell it from another key, or cloudhsm-cli
+                could not be asked.
+        """
+        if not name.reference or not replicas or not replicas[0].cluster_id:
+            return name
+        replica, keys = self.connection.token_opener.look(
+            replicas, seconds, lambda at, token: (at, token.inventory().keys)
+        )
+        if any(map(name.fits, keys)):
+            return name
+        try:
+            with self.session(replica, seconds) as (_, session):
+                listed = session.keys({"key-reference": name.reference})[0]
+        except HsmctlError as error:
+            why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
+            raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
+        if not listed or (identity := reported_identity(listed[0])) is None:
+            why = f"this user sees no key with this key-reference or label on {replica.cluster_id}"
+            raise Conflict(f"no key {name.text}", why, "hsmctl key list -o wide")
+        alike = [key for key in keys if key.identity == identity]
+        own = [key for key in alike if len(alike) == 1 or _has_fingerprint(listed[0], key.material)]
+        if len(own) != 1:
+            why = f"it is {identity}, and {replica.name} has {len(own)} keys with its class, id, label and fingerprint"
+            raise Conflict(f"cannot find {name.text} over PKCS#11", why, "hsmctl key list -o wide")
+        mark = fingerprints_for_uris(alike).get((identity, own[0].material), "")
+        uri = Uri(label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=mark)
+        return KeyName(text=name.text, uri=uri)
+
+    def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
+        """Raise a refusal of the library again with its likely cause, if the named key has a quorum."""
+        if not replicas or not replicas[0].cluster_id:
+            return
+        try:
+            replica, key = self.connection.token_opener.look(
+                replicas, seconds, lambda at, token: (at, find_one(token, name, _GUARDED))
+            )
+            (report,) = self.reports(replica, [key], seconds)
+        except HsmctlError:
+            return
+        if report and (approvals(report.use_quorum or 0) or approvals(report.manage_quorum or 0)):
+            why = (
+                f"{key.identity} needs a quorum ({report.use_quorum} approvals to use it, {report.manage_quorum} to "
+                f"wrap or change it), and PKCS#11 cannot pass approvals ({error.ckr})"
+            )
+            fix = f"use cloudhsm-cli with --approval FILE on a client host; its key-reference is {report.reference}"
+            raise DeviceError(error.what, why, fix, ckr=error.ckr) from error
+
+
+def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
+    """The reports that may be about a key."""
+    found = reports.get(key.identity, ())
+    return [each for each in found if _has_fingerprint(each, key.material)] if len(found) > 1 else found
+
+
+def _has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
+    if material is None:
+        return True
+    if material.kind is MaterialKind.CHECK_VALUE:
+        return from_hex(key.check_value) == material.digest
+    names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
+    parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
+    return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest() == material.digest

@@ -1,0 +1,98 @@
+"""When a key can be shared or unshared (user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from hsmctl.base.evidence import Grade
+from hsmctl.base.text_format import counted
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.host.rules.quorum import approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role
+
+
+@dataclass(frozen=True, kw_only=True)
+class ShareInputs(Inputs):
+    """The inputs of a step that shares or unshares a key, beside its token."""
+
+    reference: str
+    with_user: str
+    bundle: str = ""
+    """The bundle file for approvals, if they are needed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SharingWanted:
+    """With whom keys are to be shared, or no longer."""
+
+    users: tuple[str, ...]
+    shared: bool
+    bundle: str = ""
+
+    @property
+    def verb(self) -> str:
+        """The name of the command."""
+        return "share" if self.shared else "unshare"
+
+
+def is_as_wanted(key: ReportedKey, user: str, *, shared: bool) -> bool:
+    """Whether every connected HSM shares the key with the user, or none does."""
+    return key.shared.get(user) == FULL if shared else user not in key.shared
+
+
+def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]:
+    """Who can approve for a key: its owner and the users it is shared with, if every HSM has their registration."""
+    return tuple(user.name for user in users if user.quorum == ENABLED and user.name in {*key.owners, *key.shared})
+
+
+def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
+    """Whether keys can be shared with a user."""
+    what = f"{user.name} is another crypto user"
+    if user.role != Role.CRYPTO_USER or user.name == owner:
+        why = "it is the user of this context" if user.name == owner else f"its role is {user.role}"
+        return _failed(what, why, "hsmctl user list")
+    if shared and user.coverage != FULL:
+        return _failed(what, "it is missing on some HSM", f"hsmctl user repair {user.name}")
+    return Precondition(what=what, holds=True, grade=Grade.REPORTED)
+
+
+def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> Iterator[Precondition]:
+    """What must hold to change who shares a key; `owner` is the user who logs in."""
+    name = key.label or key.reference
+    if owner not in key.owners:
+        why = f"it belongs to {', '.join(key.owners) or 'another user'}"
+        yield _failed(f"{owner} owns {name}", why, "run it in a context with the owner's login")
+    if key.coverage != FULL:
+        yield _failed(f"every HSM has {name}", f"its coverage is {key.coverage}", "hsmctl sync check --via login")
+    if key.manage_quorum is None:
+        yield _failed(f"the quorum of {name} is known", "the HSMs disagree", "hsmctl sync check --via login")
+    elif not all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users):
+        yield from _quorum_checks(key, name, wanted, users)
+
+
+def _quorum_checks(
+    key: ReportedKey, name: str, wanted: SharingWanted, users: Sequence[HsmUser]
+) -> Iterator[Precondition]:
+    needed, able = approvals(key.manage_quorum or 0), key_approvers(key, users)
+    most, left = max(needed, approvals(key.use_quorum or 0)), [each for each in able if each not in wanted.users]
+    register = "hsmctl quorum register USER --key FILE"
+    if len(able) < needed:
+        why = f"{name} needs {needed} approvals; of its users, these are registered: {', '.join(able) or 'none'}"
+        yield _failed(f"{name} has enough approvers", why, register)
+    elif not wanted.shared and len(left) < most:
+        why = f"it needs {most} approvals, and {counted(len(left), 'approver')} would remain"
+        yield _failed(f"{name} keeps enough approvers", why, f"first share it with another approver: {register}")
+    if needed:
+        yield Precondition(
+            what=f"a bundle file for the {needed} approvals of {name} is given",
+            holds=bool(wanted.bundle),
+            why=wanted.bundle or f"its manage quorum is {needed}, and no bundle file is given",
+            fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
+        )
+
+
+def _failed(what: str, why: str, fix: str) -> Precondition:
+    return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix)

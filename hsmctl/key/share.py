@@ -1,0 +1,141 @@
+"""Shares a cluster's keys with other crypto users, and ends that: the plans and their steps, with cloudhsm-cli."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import Conflict, Partial, UsageError
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import counted, printable, shell_word
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import Role, find
+from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.cluster_keys import ClusterKeys, matching
+from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.rules.share_checks import (
+    ShareInputs,
+    SharingWanted,
+    is_as_wanted,
+    key_checks,
+    user_check,
+)
+from hsmctl.sync.key_coverage import reported_keys
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_pairs import group_pairs
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+_KEYS = (ObjectClass.SECRET, ObjectClass.PRIVATE, ObjectClass.PUBLIC)
+
+
+class KeyShare(Service):
+    """Plans and runs changes of who can use a key."""
+
+    def plan(self, scope: ChangeScope, choose: ChooseKeys, wanted: SharingWanted, *, seconds: float) -> Plan:
+        """Share or unshare keys, with the public keys that their owner has for them.
+
+        Raises:
+            UsageError: The token is not a cluster.
+            Conflict: No key was chosen, cloudhsm-cli does not list one exactly once, or a user does not exist.
+        """
+        if scope.cluster_id is None:
+            why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
+            raise UsageError(f"cannot {wanted.verb} keys", why, "hsmctl token list")
+        replica, at, keys, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
+        owner, named = self.connection.login(replica).user.lower(), set(chosen)
+        halves = [each for key, public, _ in group_pairs(keys) if key in named for each in public if each not in named]
+        with self.use(ClusterKeys).session(replica, seconds) as (console, session):
+            users, connected = console.users(), len(console.hsms())
+            reports = [_only_report(session, key) for key in chosen]
+            reports += [
+                each[0] for key in halves if len(each := _reports(session, key)) == 1 and owner in each[0].owners
+            ]
+        must = (
+            self._reaches_all(scope.cluster_id, console.host, connected),
+            *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
+            *(check for key in reports for check in key_checks(key, owner, wanted, users)),
+        )
+        steps = tuple(_step(key, user, wanted, at.inputs) for user in wanted.users for key in reports)
+        what = str(chosen[0].identity) if len(chosen) == 1 else counted(len(chosen), "key")
+        title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
+        return self.use(KeyChange).make_plan(title, scope, replica, steps, must)
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How to run the steps of these plans."""
+        runner = Runner(run=self._run, look=self._look, uses=_uses)
+        return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
+
+    def _reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
+        """The client changes each HSM itself, and nothing repairs one that it has missed."""
+        active = len(self.account.cluster(cluster_id).active_hsms)
+        return Precondition(
+            what=f"{host} is connected to all {active} ACTIVE HSMs",
+            holds=connected >= active,
+            why=f"connected to {connected}",
+            fix=f"hsmctl client check {shell_word(host)}",
+        )
+
+    def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """A token is valid only in its session, which therefore has no time limit as a whole."""
+        inputs, shared = ShareInputs.of(step.inputs), step.action == KeyAction.SHARE_KEY
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        login = self.connection.login(replica)
+        yield f"logging in as {login.user}"
+        with (
+            self.connection.console.open(replica.cluster_id) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
+            key = _by_reference(session, inputs.reference)
+            if is_as_wanted(key, inputs.with_user, shared=shared):
+                return {}
+            (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user)
+            if not is_as_wanted(_by_reference(session, key.reference), inputs.with_user, shared=shared):
+                raise Partial(step.says, "not every HSM shows the change", "run the command again")
+        return {}
+
+    def _look(self, step: Step, results: StepResults) -> StepResults | None:
+        inputs = ShareInputs.of(step.inputs)
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
+            key = _by_reference(session, inputs.reference)
+        return {} if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY) else None
+
+
+def _step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:
+    return Step(
+        action=KeyAction.SHARE_KEY if wanted.shared else KeyAction.UNSHARE_KEY,
+        says=f"{wanted.verb} {key.object_class} {printable(key.label)} ({key.reference}) with {user}",
+        inputs={**token, **ShareInputs(reference=key.reference, with_user=user, bundle=wanted.bundle).stored()},
+    )
+
+
+def _uses(step: Step, results: StepResults) -> Uses:
+    return replace(token_uses(step, results), files=(ShareInputs.of(step.inputs).bundle,))
+
+
+def _reports(session: CliSession, key: Key) -> Sequence[ReportedKey]:
+    is_key = key.identity.object_class in _KEYS
+    return matching(key, {key.identity: reported_keys(session, key.identity)}) if is_key else ()
+
+
+def _only_report(session: CliSession, key: Key) -> ReportedKey:
+    if len(found := _reports(session, key)) != 1:
+        why = f"cloudhsm-cli lists {len(found)} keys with its class, id and label"
+        raise Conflict(f"cannot find {key.identity.object_class} {key.identity}", why, "hsmctl key list -o wide")
+    return found[0]
+
+
+def _by_reference(session: CliSession, reference: str) -> ReportedKey:
+    if not (found := session.keys({"key-reference": reference})[0]):
+        raise Conflict(f"no key {reference}", "it was deleted after the plan was made", "hsmctl key list -o wide")
+    return found[0]

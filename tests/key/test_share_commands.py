@@ -1,0 +1,99 @@
+"""Key-references, owners, sharing and quorum values of a cluster's keys."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.command_run import hsmctl
+from support.world import HSMS, World
+
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.host.rules.reported import ReportedKey
+
+LABEL, REFERENCE = "db-kek-001", "0x00000000000027c1"
+
+
+def cluster(*, approvers: bool = False, **changes: Any) -> World:
+    """A cluster with the crypto users bob and carol, where cloudhsm-cli lists one key."""
+    world = World()
+    key = next(each for each in world.keys if each.identity.label == LABEL.encode())
+    for users in world.consoles.cluster.users.values():
+        users.update(dict.fromkeys(("crypto_user", "bob", "carol"), replace(users["crypto_user"], quorum=approvers)))
+    report = ReportedKey(
+        reference=REFERENCE,
+        label=LABEL,
+        object_class="secret-key",
+        coverage="full",
+        owners={"crypto_user": "full"},
+        use_quorum=0,
+        attributes={"class": "secret-key", "label": LABEL, "id": f"0x{key.identity.key_id.hex()}"},
+    )
+    world.consoles.cluster.keys = (replace(report, **changes),)
+    return world
+
+
+def test_a_key_is_shared_and_unshared(tmp_path: Path) -> None:
+    world = cluster(shared={"bob": "inconsistent"})
+    ran = hsmctl(world, "key", "share", LABEL, "--with", "Bob", "--with", "carol", folder=tmp_path)
+    assert (ran.code, world.consoles.cluster.keys[0].shared) == (0, {"bob": "full", "carol": "full"}), ran.err
+    assert hsmctl(world, "key", "unshare", REFERENCE, "--with", "bob", folder=tmp_path).code == 0
+    assert world.consoles.cluster.keys[0].shared == {"carol": "full"}
+
+
+QUORUM = {"manage_quorum": 2, "use_quorum": 2, "shared": {"bob": "full"}}
+
+
+@pytest.mark.parametrize(
+    ("words", "changes", "why"),
+    [
+        ("share --with dave", {}, "no user dave"),
+        ("share --with admin", {}, "its role is admin"),
+        ("share --with crypto_user", {}, "the user of this context"),
+        ("share --with carol", {"owners": {"bob": "full"}}, "it belongs to bob"),
+        ("share --with carol", {"coverage": "inconsistent"}, "its coverage is inconsistent"),
+        ("share --with carol", {**QUORUM, "approvers": True}, "--bundle FILE"),
+        ("share --with carol", QUORUM, "hsmctl quorum register"),
+        ("unshare --with bob", {**QUORUM, "approvers": True}, "1 approver would remain"),
+    ],
+)
+def test_sharing_is_refused_with_the_reason(tmp_path: Path, words: str, changes: dict[str, Any], why: str) -> None:
+    world = cluster(**changes)
+    before = world.consoles.cluster.keys
+    ran = hsmctl(world, "key", *words.split(), LABEL, folder=tmp_path)
+    assert (ran.code, world.consoles.cluster.keys) == (ExitCode.CONFLICT, before)
+    assert why in ran.err
+
+
+def test_sharing_needs_a_connection_to_every_hsm(tmp_path: Path) -> None:
+    world = cluster()
+    world.consoles.cluster.connected.remove(HSMS[0])
+    assert "connected to 2" in hsmctl(world, "key", "share", LABEL, "--with", "bob", folder=tmp_path).err
+
+
+def test_show_and_the_wide_list_have_owner_sharing_and_quorum() -> None:
+    world = cluster(**QUORUM)
+    for words in (("show", REFERENCE), ("show", "0x27C1"), ("list", "--filter", LABEL, "-o", "wide")):
+        shown = hsmctl(world, "key", *words).out
+        assert [each for each in (LABEL, REFERENCE, "crypto_user", "bob", "use 2, manage 2") if each not in shown] == []
+
+
+def test_a_plain_list_does_not_start_cloudhsm_cli() -> None:
+    world = cluster()
+    assert hsmctl(world, "key", "list", "-o", "json").code == 0
+    assert world.consoles.cluster.attempts == []
+
+
+def test_without_a_client_host_the_owner_is_unknown_and_a_reference_is_refused() -> None:
+    world = cluster()
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "timed out", "")
+    shown = hsmctl(world, "key", "show", LABEL)
+    assert (shown.code, "unknown: app1: timed out" in shown.out) == (0, True)
+    assert "only cloudhsm-cli knows key-references" in hsmctl(world, "key", "show", REFERENCE).err
+
+
+def test_an_unknown_reference_and_a_filter_without_a_match_say_so() -> None:
+    assert "no key with this key-reference" in hsmctl(cluster(), "key", "show", "0x01").err
+    assert "matches the filter nothing" in hsmctl(cluster(), "key", "list", "--filter", "nothing").err
