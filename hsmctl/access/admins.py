@@ -6,15 +6,15 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.access.approvals import ApprovalRequest, Approvals
 from hsmctl.access.passwords import Passwords
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
-from hsmctl.host.rules.quorum import QuorumTopic
+from hsmctl.host.rules.quorum import QuorumTopic, approvers
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
 
@@ -28,7 +28,9 @@ Act = Callable[["CliSession", Approval | None], None]
 class Admins(Service):
     """Logs admins in for the steps of plans."""
 
-    def act(self, step: Step, service: QuorumTopic | None, act: Act) -> Generator[str, None, None]:
+    def act(
+        self, step: Step, service: QuorumTopic | None, act: Act, role: Role = Role.ADMIN
+    ) -> Generator[str, None, None]:
         """Run `act` as the step's admin; yields progress messages. Without a service no approval is needed.
 
         Raises:
@@ -39,7 +41,7 @@ class Admins(Service):
         login, factor = self._credentials(access)
         with self.connection.console.open(access.cluster_id, access.host) as console:
             yield f"logging in as {login.user} on {console.host}"
-            with console.login(login, Role.ADMIN, factor) as session:
+            with console.login(login, role, factor) as session:
                 approval = None
                 if service is not None:
                     request = ApprovalRequest(
@@ -49,7 +51,10 @@ class Admins(Service):
                         asked_by=access.admin,
                         path=access.bundle,
                     )
-                    approval = yield from self.use(Approvals).collect(console, session, request)
+                    # If HSMs disagree about the number, those that need an approval refuse.
+                    needed = console.quorum()[0].get(service) or 0
+                    able = approvers(console.users()) if needed else ()
+                    approval = yield from self.use(Approvals).collect(session, request, needed, able)
                 act(session, approval)
 
     @contextmanager

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from hsmctl.access.admins import Admins
-from hsmctl.access.approvals import fingerprint, registered_keys
-from hsmctl.access.io.approval_bundle import FileBundles
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import shell_word
+from hsmctl.cluster.approvals import fingerprint, registered_keys
+from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
-from hsmctl.host.rules.quorum import ApprovalBundle
+from hsmctl.host.rules.quorum import KEY_MANAGEMENT, ApprovalBundle
 from hsmctl.host.rules.user import Role, check_name
 
 
@@ -39,14 +39,16 @@ class ApprovalSigner(Service):
         name = check_name(user)
         if not replaced:
             self._check_key(bundle, name, fingerprint(factor.public_key))
-        signed = bundle.signed(name, Role.ADMIN, factor.sign(bundle.digest))
+        signed = bundle.signed(
+            name, Role.CRYPTO_USER if bundle.service == KEY_MANAGEMENT else Role.ADMIN, factor.sign(bundle.digest)
+        )
         FileBundles().write(path, signed)
         return signed
 
     def _check_key(self, bundle: ApprovalBundle, name: str, key: str) -> None:
         """Refuse a signature that the HSMs would refuse: the requester's machine or this one knows the user's key."""
         if bundle.approvers and name not in bundle.approvers:
-            why = f"the cluster's approvers are {', '.join(bundle.approvers)}"
+            why = f"the approvers are {', '.join(bundle.approvers)}"
             raise Conflict(
                 f"{name} cannot approve", why, f"hsmctl quorum register {shell_word(name)}, then ask for a new bundle"
             )

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import AdminPlans, Admins
-from hsmctl.access.approvals import registration
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.cluster.approvals import registration
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import planned_key
@@ -45,9 +45,10 @@ class QuorumState:
 
 @dataclass(frozen=True, kw_only=True)
 class ApproverInputs(Inputs):
-    """The key with which an admin approves."""
+    """The key with which a user approves."""
 
     key: str
+    role: Role = Role.ADMIN
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -106,11 +107,12 @@ class Quorums(AdminPlans):
             )
 
     def plan_register(self, cluster: Cluster, access: AdminAccess, key: str) -> Plan:
-        """Plan to register the admin who logs in as an approver with this key. It replaces an earlier key."""
-        find(self.state(cluster, access.host).admins, access.admin)
+        """Plan to register the user who logs in as an approver with this key. It replaces an earlier key."""
+        with self.connection.console.open(cluster.cluster_id, access.host) as console:
+            role = Role.CRYPTO_USER if find(console.users(), access.admin).role == Role.CRYPTO_USER else Role.ADMIN
         key = planned_key(key)
         says = f"register {key} as the approval key of {access.admin}"
-        step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, ApproverInputs(key=key))
+        step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, ApproverInputs(key=key, role=role))
         return self._plan(
             cluster, access, f"register {access.admin} as an approver", (step,), ChangeEffects(user=access.admin)
         )
@@ -140,8 +142,9 @@ class Quorums(AdminPlans):
 
     def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
         access = AdminAccess.of(step.inputs)
-        factor = self.use(Admins).signing_key(ApproverInputs.of(step.inputs).key)
-        yield from self.use(Admins).act(step, None, lambda session, _: session.register_approver(factor))
+        approver = ApproverInputs.of(step.inputs)
+        factor = self.use(Admins).signing_key(approver.key)
+        yield from self.use(Admins).act(step, None, lambda session, _: session.register_approver(factor), approver.role)
         return registration(access.cluster_id, access.admin.lower(), factor.public_key)
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:

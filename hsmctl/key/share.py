@@ -13,7 +13,9 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
+from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, find
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
@@ -24,6 +26,7 @@ from hsmctl.key.rules.share_checks import (
     ShareInputs,
     SharingWanted,
     is_as_wanted,
+    key_approvers,
     key_checks,
     user_check,
 )
@@ -98,7 +101,17 @@ class KeyShare(Service):
             key = _by_reference(session, inputs.reference)
             if is_as_wanted(key, inputs.with_user, shared=shared):
                 return {}
-            (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user)
+            request = ApprovalRequest(
+                cluster_id=replica.cluster_id,
+                service=KEY_MANAGEMENT,
+                says=step.says,
+                asked_by=login.user,
+                path=inputs.bundle,
+                key_reference=key.reference,
+            )
+            needed, able = approvals(key.manage_quorum or 0), key_approvers(key, console.users())
+            approval = yield from self.use(Approvals).collect(session, request, needed, able)
+            (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user, approval)
             if not is_as_wanted(_by_reference(session, key.reference), inputs.with_user, shared=shared):
                 raise Partial(step.says, "not every HSM shows the change", "run the command again")
         return {}

@@ -114,7 +114,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @through(approved=False, admin=False)
 @changes
 def register(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Register an admin as an approver. The admin logs in and signs with the new key."""
+    """Register an admin or crypto user as an approver. The user logs in and signs with the new key."""
 
     def plan() -> Plan:
         cluster, access = replace(reach, admin=check_name(name)).found(session)
@@ -147,7 +147,7 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
     "hsmctl -c prod quorum sign approve-bob.json --user alice --key 'pkcs11:token=alice;object=approval'",
 )
 @click.argument("bundle")
-@click.option("--user", metavar="NAME", required=True, help="Admin who approves.")
+@click.option("--user", metavar="NAME", required=True, help="User who approves.")
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @click.option("--replaced", is_flag=True, help="The key was registered from another machine and replaced an older one.")
 @passphrase_file_option

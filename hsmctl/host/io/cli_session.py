@@ -90,13 +90,13 @@ class CliSession:
         self._conversation.ask(words + self._approved(approval), {PASSWORD: password})
 
     def register_approver(self, factor: SigningKey) -> None:
-        """Register the logged-in admin as an approver with this key."""
+        """Register the logged-in user as an approver with this key."""
         signed, key = self._signed(self._generated("registration"), factor), self._files.put(factor.public_key)
         self._conversation.ask(f"user change-quorum token-sign register --public-key {key} --signed-token {signed}")
 
-    def new_token(self, service: QuorumTopic) -> Approval:
-        """Create a token to be signed. It is valid for one operation, in this session."""
-        return _token_file(self._files.read(self._generated(service)))
+    def new_token(self, service: str, reference: str = "") -> Approval:
+        """Create a token to be signed, for a key with its reference. It is valid once, in this session."""
+        return _token_file(self._files.read(self._generated(service, reference)))
 
     def set_quorum_value(self, service: QuorumTopic, value: int, approval: Approval | None = None) -> None:
         """Set the number of approvals that a service needs; 0 and 1 switch its quorum off."""
@@ -180,10 +180,11 @@ class CliSession:
         """Copy a key to a clone. Its owner or an admin must be logged in to both clusters."""
         self._conversation.ask(f"key replicate {_key(reference)} {_between(source, clone)}")
 
-    def _generated(self, service: str) -> str:
+    def _generated(self, service: str, reference: str = "") -> str:
         """Create a token and return the path of its file."""
         path = self._files.fresh()
-        return read.token_path(self._conversation.ask(f"quorum token-sign generate --service {service} --token {path}"))
+        words = f"quorum token-sign generate --service {service} --token {path}"
+        return read.token_path(self._conversation.ask(f"{words} {_key(reference)}" if reference else words))
 
     def _approved(self, approval: Approval | None) -> str:
         """The option that passes an approval."""

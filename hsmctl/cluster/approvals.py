@@ -16,16 +16,15 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from hsmctl.access.io.approval_bundle import FileBundles
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.storage import Journal
+from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
 from hsmctl.host.approval import Approval
-from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, QuorumTopic, approvers
+from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken
 
 if TYPE_CHECKING:
-    from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
 MAX_TOKENS = 6
@@ -64,26 +63,27 @@ class ApprovalRequest:
     """A change that needs approval."""
 
     cluster_id: str
-    service: QuorumTopic
+    service: str
     says: str
     asked_by: str
     path: str
     """The path of the bundle; empty if none was given."""
+    key_reference: str = ""
+    """The key, for a service that guards single keys."""
 
 
 class Approvals(Service):
     """Collects approvals."""
 
     def collect(
-        self, console: CliConsole, session: CliSession, request: ApprovalRequest
+        self, session: CliSession, request: ApprovalRequest, needed: int, approvers: Sequence[str]
     ) -> Generator[str, None, Approval | None]:
-        """The approval; None if none is needed, or if HSMs disagree about the number: then those that need one refuse.
+        """The approval by so many of these approvers; None if none is needed.
 
         Raises:
             Denied: approvals are needed and no bundle file is given.
             Unreachable: there were not enough signatures in time.
         """
-        needed = console.quorum()[0].get(request.service) or 0
         if not needed:
             return None
         if not request.path:
@@ -93,13 +93,14 @@ class Approvals(Service):
                 "add --bundle FILE and ask the approvers to sign it",
             )
         for _ in range(MAX_TOKENS):
-            bundle = self._request_approval(console, session, request, needed)
+            bundle = self._request_approval(session, request, needed, approvers)
             command = f"hsmctl quorum sign {shell_word(request.path)} --user NAME --key FILE"
             yield f"{counted(needed, 'approver')} must sign: {command}"
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token
             yield f"the token expired with {len(signed.signers)} of {needed} signatures; there is a new one: sign again"
+            self.clock.sleep(_MARGIN.total_seconds() if request.key_reference else 0)  # its token cannot be deleted
         raise Unreachable(
             request.says,
             f"not enough approvals for {MAX_TOKENS} tokens",
@@ -107,7 +108,7 @@ class Approvals(Service):
         )
 
     def _request_approval(
-        self, console: CliConsole, session: CliSession, request: ApprovalRequest, needed: int
+        self, session: CliSession, request: ApprovalRequest, needed: int, approvers: Sequence[str]
     ) -> ApprovalBundle:
         """Create a token and write it into a new bundle."""
         token = _new_token(session, request)
@@ -120,7 +121,7 @@ class Approvals(Service):
             needs=needed,
             expires_at=self.clock.now() + _life(session.tokens() or (), request),
             token=token,
-            approvers={name: keys.get(name, "") for name in approvers(console.users())},
+            approvers={name: keys.get(name, "") for name in approvers},
         )
         FileBundles().write(request.path, bundle)
         return bundle
@@ -143,6 +144,8 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
     Raises:
         Conflict: another admin has an open token for the service.
     """
+    if request.key_reference:
+        return session.new_token(request.service, request.key_reference)
     tokens = session.tokens()
     if any(_is_for(request, each) for each in tokens or ()):
         session.delete_tokens(everybody=False)
