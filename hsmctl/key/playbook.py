@@ -6,6 +6,7 @@ from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
 from hsmctl.key.change import KeyChange
 from hsmctl.key.copy import KeyCopy
+from hsmctl.key.replicate import KeyReplication
 from hsmctl.key.replication_check import ReplicationCheck
 from hsmctl.key.rotation import KeyRotate
 from hsmctl.key.share import KeyShare
@@ -17,7 +18,7 @@ class KeySteps(Service):
     def playbook(self) -> Playbook:
         """The steps of all plans for keys."""
         use = self.use
-        parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyRotate), use(KeyShare)
+        parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyReplication), use(KeyRotate), use(KeyShare)
         return Playbook(
             {action: runner for part in parts for action, runner in part.runners.items()}, use(KeyChange).readers
         )

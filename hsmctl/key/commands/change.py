@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.aws.cluster import called, is_id
+from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.row_filter import Filter, searchable
+from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
+from hsmctl.cli.change_view import CHANGE, change_document
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
 from hsmctl.host.bundle_file import BUNDLE
-from hsmctl.host.rules.user import check_name
+from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_table import COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
+from hsmctl.key.replicate import LEFT_OUT, KeyReplication, Replication
 from hsmctl.key.rotation import KeyRotate
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import SharingWanted
@@ -146,12 +150,27 @@ def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, ke
     "copy",
     "hsmctl key copy data-2027 --from alpha --to beta --confirm beta",
     "hsmctl key copy --filter 'app-* class:secret' --from hsm-aaaaaaaaaaa --to vault --dry-run",
+    "hsmctl key copy --replicate --from cluster-a2b3c4d5e6f --to cluster-b2b3c4d5e6f",
 )
 @click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")
 @click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)
-@click.option("--from", "source", metavar="TOKEN", required=True, help="Token or HSM that holds the keys.")
-@click.option("--to", "target", metavar="TOKEN", required=True, help="Token or HSM to copy to.")
+@click.option("--from", "source", metavar="TOKEN", required=True, help="Token, HSM or cluster that holds the keys.")
+@click.option("--to", "target", metavar="TOKEN", required=True, help="Token, HSM or cluster to copy to.")
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if one end is an HSM.")
+@click.option("--replicate", is_flag=True, help="Copy to a clone of the cluster with cloudhsm-cli, users first.")
+@click.option(
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="With --replicate: client host that is configured for both clusters. Default: the first with the clone.",
+)
+@click.option(
+    "--admin",
+    metavar="NAME",
+    default=ADMIN_NAME,
+    show_default=True,
+    help="With --replicate: admin who replicates users, and keys of other users.",
+)
 @changes
 def copy_keys(
     session: Session,
@@ -161,13 +180,26 @@ def copy_keys(
     source: str,
     target: str,
     cluster: str | None,
+    client: str | None,
+    admin: str,
+    *,
+    replicate: bool,
 ) -> int:
-    """Copy keys to an unrelated token. Keys are always wrapped, and both tokens prove that they hold the same key.
+    """Copy keys to an unrelated token, or with --replicate to a clone of their cluster.
 
+    Between unrelated tokens keys are always wrapped, and both tokens prove that they hold the same key.
     Attributes and public keys are copied too. Keys from an HSM are never copied to software tokens or to a lab, and no
     key is copied to a token whose serial number is not set in the context.
+
+    --replicate also copies keys that are not extractable, after the users that own or share them. The clone can be in
+    another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=source, time_limit=_LOOKUP_SECONDS)
+    if replicate:
+        wanted = _choose_keys(choice, keys, terms)[0] if keys or terms else None
+        return _replicate(session, options, wanted, (source, target), client, admin)
+    if client or admin != ADMIN_NAME:
+        raise UsageError("--client and --admin", "they apply only to a clone", "add --replicate")
     pick, names = _choose_keys(choice, keys, terms)
     _token_of_all(choice, names)
 
@@ -336,6 +368,48 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
     )
 
 
+def _replicate(
+    session: Session,
+    options: ChangeOptions,
+    pick: ChooseKeys | None,
+    ends: tuple[str, str],
+    client: str | None,
+    admin: str,
+) -> int:
+    """Run `key copy --replicate`."""
+    connection = session.connection
+
+    def plan() -> Plan:
+        source, clone = (_cluster_of(session, name) for name in ends)
+        host = client or connection.console.speaker(clone)
+        way = Replication(source=source, clone=clone, host=host, admin=check_name(admin))
+        return connection.use(KeyReplication).plan(way, pick)
+
+    def finish(made: Plan, events: Iterator[Event]) -> int:
+        answer = change_document(run_with_progress(session, events), made)
+        left_out = tuple(warning for warning in made.warnings if warning.startswith(LEFT_OUT))
+        code = ExitCode.PARTIAL if left_out else ExitCode.OK
+        return session.show(CHANGE, answer, region=made.region, warnings=left_out, code=code)
+
+    return run_change(session, options, plan, finish)
+
+
+def _cluster_of(session: Session, name: str) -> str:
+    """The id of a cluster, given by its id or name, by one of its HSMs, or by its token in the context."""
+    context = session.connection.context
+    name = token_name(context, name)
+    for entry in context.tokens:
+        if entry.name == name and not entry.cluster:
+            raise UsageError(f"cannot replicate with {name}", "this token names no cluster", "leave --replicate out")
+        if entry.name == name:
+            return entry.cluster
+    if is_id(name):
+        return name
+    clusters = session.connection.account.clusters()
+    holders = (each for each in clusters if any(hsm.hsm_id == name for hsm in each.hsms))
+    return (next(holders, None) or called(name, clusters)).cluster_id
+
+
 def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
     """One end of a copy: a token of the context, or an HSM of the cluster."""
     connection = session.connection
@@ -347,7 +421,9 @@ def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
     if not name.startswith("hsm-"):
         known = ", ".join(entry.name for entry in connection.context.tokens) or "none"
         raise Conflict(
-            f"unknown token {name}", f"the context has {known}", "hsmctl token list; for an HSM, give its hsm- id"
+            f"unknown token {name}",
+            f"the context has {known}",
+            "hsmctl token list; for an HSM, give its hsm- id; for a cloned cluster, add --replicate",
         )
     found = connection.account.only(cluster)
     (replica,) = named(connection.replicas(found), [name])

@@ -13,7 +13,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, some
+from hsmctl.base.text_format import brief, counted, shell_word, some
 from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -22,7 +22,14 @@ from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.commands.run_check import checked, deep_nonce
-from hsmctl.sync.rules.cluster_settings import ClusterSettings, ComparedSetting, compare_settings, settings_of
+from hsmctl.sync.rules.cluster_settings import (
+    ABSENT,
+    ClusterSettings,
+    ComparedSetting,
+    SettingKind,
+    compare_settings,
+    settings_of,
+)
 from hsmctl.sync.rules.compared_key import ComparedKey
 from hsmctl.sync.rules.difference import Difference, compare_sides, grade
 from hsmctl.token.rules.key import text
@@ -164,7 +171,7 @@ def _facts(
     settings: dict[str, ClusterSettings] = {first: {}, second: {}}
 
     def read(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
-        cluster = connection.account.cluster(cluster_id)
+        cluster = connection.account.anywhere(cluster_id)
         policies = connection.use(ClusterChecks).policies(cluster)
         return settings_of(cluster, policies), tuple(policies.failures.values())
 
@@ -284,9 +291,19 @@ def _lines(found: SyncDiff, page: Page) -> Iterator[str]:
     if found.keys:
         yield ""
         yield from _key_table(found, page)
+    if _clone_lacks_keys(found):
+        yield ""
+        ends = f"--from {shell_word(found.first.name)} --to {shell_word(found.second.name)}"
+        yield f"To copy what the clone lacks: hsmctl key copy --replicate {ends}"
     if unlike := [fact for fact in found.facts if page.wide or not fact.same]:
         yield ""
         yield from _fact_table(found, unlike, page)
+
+
+def _clone_lacks_keys(found: SyncDiff) -> bool:
+    """Whether the sides are clusters with one cluster certificate, and the second lacks keys of the first."""
+    clones = any(fact.kind == SettingKind.CA and fact.same and fact.first != ABSENT for fact in found.facts)
+    return clones and any(row.found == "only first" and not row.renamed for row in found.keys)
 
 
 def _mark(found: SyncDiff) -> Mark:

@@ -1,0 +1,135 @@
+"""Proves that `key copy --replicate` brings users first, replaces no key and can be resumed, across regions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from support.aws.memory_aws import FakePlane
+from support.command_run import Ran, hsmctl
+from support.host.memory_clients import MemoryCluster, MemoryConsole, MemoryConsoles, MemorySession, Stored
+from support.world import CLUSTER, HSMS, World, three_hsms
+
+from hsmctl.aws.cluster import Certificates
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import Role
+from hsmctl.token.login import Login
+
+CLONE = "cluster-b2b3c4d5e6f"
+ME = "crypto_user"
+HALVES = ((1, "private"), (2, "public"))
+
+
+def key(number: int, label: str, owner: str = ME, shared: str = "", **more: object) -> ReportedKey:
+    reference = f"0x{number:x}"
+    usual = {"object_class": "secret-key", "key_type": "aes", "check_value": reference, "coverage": "full"}
+    return ReportedKey(
+        reference=reference,
+        label=label,
+        owners={owner: "full"},
+        shared={shared: "full"} if shared else {},
+        attributes={"key-reference": reference, "label": label, "id": "0x"},
+        **usual | more,
+    )
+
+
+class Clones(MemoryConsoles):
+    """One client host that reaches a cluster and its clone in another region."""
+
+    def __init__(self, world: World, folder: Path) -> None:
+        super().__init__(world.consoles.cluster)
+        self.clone, self.sent, self.lost_at = MemoryCluster(HSMS, ()), list[str](), ""
+        self.world, self._folder, world.consoles = world, folder, self
+        source = replace(three_hsms(), certificates=Certificates(cluster="certificate"))
+        world.plane.held[CLUSTER] = source
+        self.away = FakePlane(replace(source, cluster_id=CLONE, region="eu-west-1"))
+        world.aws.regions = lambda: ["eu-west-1"]
+        world.aws.plane_in = lambda *_: self.away
+        self.cluster.each(lambda users: users.update(alice=Stored("crypto-user", "hers")))
+
+    def copy(self, *words: str) -> Ran:
+        return self.run("key", "copy", "--replicate", "--from", CLUSTER, "--to", CLONE, *words)
+
+    def run(self, *words: str) -> Ran:
+        return hsmctl(self.world, *words, folder=self._folder)
+
+    @contextmanager
+    def open(self, host: str, cluster_id: str) -> Iterator[MemoryConsole]:
+        console = MemoryConsole(self.clone if cluster_id == CLONE else self.cluster, cluster_id, host)
+        console.join = self._join
+        yield console
+
+    def _join(self, session: MemorySession, login: Login, role: Role) -> None:
+        def user(name: str, *_: str) -> None:
+            assert role is Role.ADMIN
+            self.sent.append(name)
+            self.clone.each(lambda users: users.update({name: self.cluster.users[HSMS[0]][name]}))
+
+        def one_key(reference: str, *_: str) -> None:
+            (found,) = (each for each in self.cluster.keys if each.reference == reference)
+            assert role is Role.ADMIN or login.user in found.owners
+            assert {*found.owners, *found.shared} <= self.clone.users[HSMS[0]].keys()
+            self.sent.append(found.label)
+            self.clone.keys += (found,)
+            if found.label == self.lost_at:
+                raise Unreachable("key replicate", "the connection ended before the answer")
+
+        session.replicate_user, session.replicate_key = user, one_key
+
+
+@pytest.fixture
+def clones(tmp_path: Path) -> Clones:
+    return Clones(World(), tmp_path)
+
+
+def test_users_come_first_and_an_interrupted_step_sends_no_key_twice(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "old"), key(2, "a", shared="alice"), key(3, "b"), key(4, "hers", "alice", ME))
+    clones.clone.keys, clones.lost_at = clones.cluster.keys[:1], "a"
+    assert clones.copy().code == ExitCode.UNKNOWN
+    ran = clones.run("operation", "resume", clones.run("operation", "list", "-o", "name").out.split()[0])
+    assert (ran.code, clones.sent) == (ExitCode.OK, ["alice", "a", "b", "hers"]), ran.err
+    assert f"3 keys on 3 HSMs of {CLONE}" in ran.out
+    assert "nothing to replicate" in clones.copy().out
+
+
+def test_a_named_private_key_brings_its_public_key_without_an_admin(clones: Clones) -> None:
+    halves = (key(n, f"tls-{half}", object_class=f"{half}-key", check_value="0xab") for n, half in HALVES)
+    clones.cluster.keys = (*halves, key(3, "other"))
+    assert (clones.copy("tls-private").code, clones.sent) == (ExitCode.OK, ["tls-private", "tls-public"])
+    assert "admin" not in clones.cluster.attempts
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "says"),
+    [
+        (key(1, "a", coverage="inconsistent"), (), "differs between the HSMs"),
+        (key(1, "a", differing=("sign",)), (), "differs between the HSMs"),
+        (key(1, "a"), (key(1, "renamed"),), "has it with different label"),
+        (key(1, "a"), (key(9, "a"),), "has another key"),
+    ],
+)
+def test_a_key_that_cannot_be_replicated_is_refused_or_left_out(
+    clones: Clones, here: ReportedKey, there: tuple[ReportedKey, ...], says: str
+) -> None:
+    clones.cluster.keys, clones.clone.keys = (here, key(2, "b")), there
+    named, everything = clones.copy("a"), clones.copy()
+    assert (named.code, everything.code, clones.sent) == (ExitCode.CONFLICT, ExitCode.PARTIAL, ["b"])
+    assert says in named.err
+    assert says in everything.err
+
+
+@pytest.mark.parametrize("says", ["different cluster certificates", "2 of 3 ACTIVE HSMs", "quorum approval"])
+def test_nothing_is_sent_if_the_clusters_do_not_allow_it(clones: Clones, says: str) -> None:
+    clones.cluster.keys = (key(1, "a", shared="alice"),)
+    if "certificates" in says:
+        clones.away.held[CLONE] = replace(clones.away.held[CLONE], certificates=Certificates(cluster="another"))
+    elif "ACTIVE" in says:
+        clones.clone.connected.remove(HSMS[0])
+    else:
+        clones.clone.values["user"] = 2
+    ran = clones.copy()
+    assert (ran.code, says in ran.err, clones.sent) == (ExitCode.CONFLICT, True, []), ran.err
