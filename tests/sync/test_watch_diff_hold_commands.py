@@ -77,7 +77,7 @@ def test_a_diff_names_the_side_and_says_how_they_are_alike() -> None:
     ran = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1])
 
     assert ran.code == ExitCode.NO
-    first = f"✖ 1 key only on {HSMS[0]}; 1 key only on {HSMS[1]}; 4 keys the same"
+    first = f"× 1 key only on {HSMS[0]}; 1 key only on {HSMS[1]}; 4 keys the same"
     assert ran.out.splitlines()[0] == first
     assert f"db-kek-003  AES-256  secret-key  only on {HSMS[0]}" in ran.out
     assert hsmctl(world, "sync", "diff", HSMS[0], HSMS[2]).code == ExitCode.OK
@@ -88,7 +88,7 @@ def test_a_side_that_cannot_be_read_is_no_difference() -> None:
     world = World()
     world.tokens.errors[HSMS[1]] = Unreachable(HSMS[1], "no answer")
     ran = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1])
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.PARTIAL, "▒ incomplete: 1 of 2 replicas not readable")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.PARTIAL, "? incomplete: 1 of 2 replicas not readable")
 
 
 def test_clusters_are_compared_in_what_they_are_too() -> None:
@@ -114,7 +114,7 @@ def test_a_hold_is_set_listed_and_released_with_reasons_and_journaled(tmp_path: 
     hold = ("sync", "hold")
     assert hsmctl(world, *hold, "list", folder=tmp_path).err == "no cluster is on hold\n"
     put = hsmctl(world, *hold, "set", CLUSTER, "--reason", "sole copy", folder=tmp_path)
-    assert put.out == f"! {CLUSTER} is on hold: hsmctl removes nothing from it\n"
+    assert put.out == f"▲ {CLUSTER} is on hold: hsmctl removes nothing from it\n"
     assert "sole copy" in hsmctl(world, *hold, "list", folder=tmp_path).out
 
     again = hsmctl(world, *hold, "set", CLUSTER, "--reason", "other", folder=tmp_path)
@@ -142,11 +142,11 @@ def test_a_deep_diff_proves_keys_without_check_values() -> None:
     world = World()
     world.tokens.held[HSMS[1]][3] = replace(world.keys[3], material=None)
     ran = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1], "--deep")
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "● 5 keys the same")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "✓ 5 keys the same")
 
 
 def test_a_cluster_with_an_unreadable_hsm_is_compared_incompletely() -> None:
     world = World()
     world.tokens.errors[HSMS[1]] = Unreachable(HSMS[1], "no answer")
     ran = hsmctl(world, "sync", "diff", HSMS[0], CLUSTER)
-    assert (ran.code, ran.out.splitlines()[1]) == (ExitCode.PARTIAL, f"▒ could not read {HSMS[1]}: no answer")
+    assert (ran.code, ran.out.splitlines()[1]) == (ExitCode.PARTIAL, f"? could not read {HSMS[1]}: no answer")
