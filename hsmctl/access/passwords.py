@@ -76,8 +76,10 @@ class Passwords(Service):
             raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
         return password
 
-    def provided(self, place: str, user: str) -> Wait[Secret]:
+    def provided(self, place: str, user: str, *, pending: bool = False) -> Wait[Secret]:
         """The password to set: the one in the place, else a new one that is saved there; typed without a place.
+
+        With `pending` it is the user's next password, which is kept beside the place.
 
         Raises:
             UsageError: CloudHSM does not accept it, or the two typed ones differ.
@@ -87,13 +89,10 @@ class Passwords(Service):
         if place == FROM_CONTEXT:
             password = self.saved(place, user)
         else:
-            password = yield from self.filled(self.storage(place, user))
+            storage = self.storage(place, user).pending() if pending else self.storage(place, user)
+            password = storage.read() or (yield from self.save(storage, new_password()))
         check_password(password.reveal())
         return password
-
-    def filled(self, storage: PasswordStorage) -> Wait[Secret]:
-        """The password in a storage, into which a new one is saved if it is empty."""
-        return storage.read() or (yield from self.save(storage, new_password()))
 
     def save(self, storage: PasswordStorage, password: Secret) -> Wait[Secret]:
         """Save a password and read it back.

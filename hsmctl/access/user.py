@@ -365,16 +365,15 @@ class UserAccounts(AdminPlans):
 
     def _new_password(self, step: Step) -> Wait[Secret]:
         """The password that a step sets; a generated one is saved first."""
-        user, passwords = RoleInputs.of(step.inputs), self.use(Passwords)
-        if not user.rotate:
-            return passwords.provided(user.sink, user.name)
-        return passwords.filled(passwords.storage(user.sink, user.name).pending())
+        user = RoleInputs.of(step.inputs)
+        return self.use(Passwords).provided(user.sink, user.name, pending=bool(user.rotate))
 
     def _promote(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
         storage = self.use(Passwords).storage(user.sink, user.name)
         yield f"writing {storage.says}"
         storage.promote()
+        self.connection.passwords.forget()
         return {}
 
     def _placed(self, step: Step, sink: str) -> Step:

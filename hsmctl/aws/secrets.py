@@ -60,11 +60,11 @@ class AwsPassword:
             UsageError: it holds no password, or that of another user.
             Denied: IAM or KMS refused.
         """
-        if self._is_parameter:
-            found = self._call("GetParameter", Name=self._name, WithDecryption=True)
-            return found and password_in(found["Parameter"]["Value"], self._user, self.says)
-        found = self._version()
-        return found and password_in(found.get("SecretString", ""), self._user, self.says)
+        value = self._value()
+        # A rotation can leave its label on the version that has become the current one.
+        if value is None or (self._pending and value == self._current._value()):
+            return None
+        return password_in(value, self._user, self.says)
 
     def check_free(self) -> None:
         """Refuse a place that has a value."""
@@ -81,7 +81,7 @@ class AwsPassword:
         self.check_free()
         value = self._document(secret)
         if self._is_parameter:
-            self._call("PutParameter", Name=self._name, Value=value, Type="SecureString")
+            self._call("PutParameter", Name=self._name, Value=value, Type="SecureString", Overwrite=self._pending)
         elif self._pending:
             self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[PENDING])
         elif self._name.startswith("arn:") or not self._call("CreateSecret", Name=self._name, SecretString=value):
@@ -96,36 +96,36 @@ class AwsPassword:
     def promote(self) -> None:
         """Make the pending password the current one, if there is one. AWS keeps the old one as an earlier version."""
         pending = self.pending()
-        if not self._is_parameter:
-            if new := pending._version():
-                old = self._version()
-                moved = {
-                    "MoveToVersionId": new["VersionId"],
-                    **({"RemoveFromVersionId": old["VersionId"]} if old else {}),
-                }
-                if not old or old["VersionId"] != new["VersionId"]:
-                    self._call("UpdateSecretVersionStage", SecretId=self._name, VersionStage=CURRENT, **moved)
-                done = {"VersionStage": PENDING, "RemoveFromVersionId": new["VersionId"]}
-                self._call("UpdateSecretVersionStage", SecretId=self._name, **done)
-        elif (password := pending.read()) is not None:
-            value = self._document(password)
+        if (value := pending._value()) is None:
+            return
+        if self._is_parameter:
             self._call("PutParameter", Name=self._name, Value=value, Type="SecureString", Overwrite=True)
             self._call("DeleteParameter", Name=pending._name)
+            return
+        if value != self._value():
+            self._call("PutSecretValue", SecretId=self._name, SecretString=value)
+        if version := self._call("GetSecretValue", SecretId=self._name, VersionStage=PENDING):
+            label = {"VersionStage": PENDING, "RemoveFromVersionId": version["VersionId"]}
+            self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
     def _document(self, password: Secret) -> str:
         """The value to store; a pending password has the shape of the current one, which applications read."""
-        if self._is_parameter:
-            found = self._call("GetParameter", Name=self._source.where[0], WithDecryption=True)
-            old = found["Parameter"]["Value"] if found else ""
-        else:
-            old = (self._call("GetSecretValue", SecretId=self._name) or {}).get("SecretString", "")
-        if not old or (members := _members(old)) is not None:
-            others = members if old else {"username": self._user}
-            return json.dumps({**(others or {}), "password": password.reveal()})
-        return "".join((*old.rpartition(":")[:2], password.reveal()))
+        old = self._current._value() if self._pending else None
+        members = {"username": self._user} if old is None else _members(old)
+        if members is None:
+            return "".join((*(old or "").rpartition(":")[:2], password.reveal()))
+        return json.dumps({**members, "password": password.reveal()})
 
-    def _version(self) -> Any:  # noqa: ANN401 - boto3's answer
-        return self._call("GetSecretValue", SecretId=self._name, VersionStage=PENDING if self._pending else CURRENT)
+    def _value(self) -> str | None:
+        if self._is_parameter:
+            found = self._call("GetParameter", Name=self._name, WithDecryption=True)
+            return str(found["Parameter"]["Value"]) if found else None
+        found = self._call("GetSecretValue", SecretId=self._name, VersionStage=PENDING if self._pending else CURRENT)
+        return str(found.get("SecretString", "")) if found else None
+
+    @property
+    def _current(self) -> AwsPassword:
+        return AwsPassword(self._aws, self._source, self._user)
 
     @property
     def _region(self) -> str:

@@ -273,7 +273,11 @@ class Session:
         context = self.connection.context if "connection" in vars(self) else None
         tokens = self.connection.token_replicas() if context and context.tokens else ()
         users = {context.user, *map(self.connection.login_name, tokens)} if context else set()
-        return _IN_CONTEXT if prompt.kind is PromptKind.PASSWORD and prompt.owner in users else AT_TERMINAL
+        if prompt.kind is PromptKind.PASSWORD and prompt.owner in users:
+            return _IN_CONTEXT
+        if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
+            return AT_TERMINAL
+        return f'{AT_TERMINAL}, or add to the context: passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
 
 
 def split_names(text: str | None) -> list[str]:

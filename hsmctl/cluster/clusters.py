@@ -287,7 +287,7 @@ class Clusters(Service):
         return {"known_clusters": " ".join(cluster.cluster_id for cluster in self.plane.clusters())}
 
     def _created_cluster(self, step: Step, found: StepResults) -> StepResults | None:
-        """Find the cluster that CreateCluster made although its answer was lost, by its type and subnets.
+        """Find the cluster that CreateCluster made although its answer was lost, by its type, subnets and name.
 
         Raises:
             Conflict: several new clusters match.
@@ -299,6 +299,7 @@ class Clusters(Service):
             if cluster.cluster_id not in known
             and cluster.hsm_type == creation.hsm_type
             and set(cluster.subnets.values()) == set(creation.subnets)
+            and cluster.name in ("", tags_of(step).get("Name", ""))
         ]
         if len(made) > 1:
             raise Conflict(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 
 from hsmctl.access.io.password_storage import PasswordStorage
@@ -16,6 +17,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -32,6 +34,7 @@ from hsmctl.initialization.rules.activation_steps import (
     proving_step,
     second_admin_step,
 )
+from hsmctl.initialization.rules.up_steps import has_addresses
 
 _NAME_LENGTH = 31
 _DIGEST_KEY = b"hsmctl activation"
@@ -101,8 +104,17 @@ class Activations(Service):
         try:
             self.use(CliActivation).activated(cluster)
         except HsmctlError as error:
-            return Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
+            return Precondition(what=what, holds=False, unknown=True, why=str(error), fix=self._fix(cluster, error))
         return Precondition(what=what, holds=True)
+
+    def _fix(self, cluster: Cluster, error: HsmctlError) -> str:
+        """The command that a new client host needs, else the error's own advice."""
+        with suppress(HsmctlError):
+            state = self.connection.clients.look(self.use(CliActivation).host)
+            if not has_addresses(state, cluster) or not all(state.ca_files.values()):
+                ca = "" if self.context.customer_ca else " --ca FILE"
+                return f"hsmctl client fix {shell_word(state.host)} --cluster {cluster.cluster_id}{ca}"
+        return error.hint
 
     def _writing(self, which: str, user: str, word: str) -> Step:
         return Step(

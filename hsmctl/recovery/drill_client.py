@@ -11,12 +11,12 @@ from contextlib import suppress
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.text_format import counted, shell_word
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.host.rules.user import Role
 from hsmctl.net.rules.endpoint import named_client
-from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
 from hsmctl.recovery.manifests import crypto_user
 from hsmctl.recovery.rules.drill import RestoredContents
@@ -93,7 +93,7 @@ class DrillReader(Service):
     def _prefixes(self, source: str, host: str) -> tuple[str, ...]:
         client = named_client(source, host)
         if not client.families:
-            addresses = self.use(AwsRecoveryAccount).addresses(self.account.region, source)
+            addresses = self.use(AwsClusterGroups).addresses(self.account.region, source)
             return tuple(f"{address}/32" for address in addresses)
         return (str(client.cidr or f"{client.address}/32"),) if client.families == (4,) else ()
 

@@ -23,6 +23,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.change_preconditions import crypto_user_uses, host_uses
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -233,7 +234,7 @@ class Drills(Service):
     def _admit(self, step: Step, found: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
         cluster = self.account.cluster(found["cluster_id"])
-        self.use(AwsRecoveryAccount).admit(cluster, AdmissionInputs.of(step.inputs).peers)
+        self.use(AwsClusterGroups).admit(cluster, AdmissionInputs.of(step.inputs).peers)
         return {}
 
     def _compare(self, step: Step, found: StepResults) -> Wait[StepResults]:

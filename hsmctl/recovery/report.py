@@ -10,6 +10,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Outcome
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.manifests import Manifests
@@ -91,7 +92,7 @@ class RecoveryReports(Service):
             return reads.start_each(self.connection.clients.names(), partial(self._uses, region.clone))()
         sources = {each.name: each.source for each in self.context.clients if each.source.startswith(("i-", "eni-"))}
         return reads.start_each(
-            list(sources), lambda name: bool(self.use(AwsRecoveryAccount).addresses(region.name, sources[name]))
+            list(sources), lambda name: bool(self.use(AwsClusterGroups).addresses(region.name, sources[name]))
         )()
 
     def _uses(self, clone: Cluster, host: str) -> bool:

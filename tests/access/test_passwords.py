@@ -82,7 +82,7 @@ def test_no_user_is_created_if_its_password_cannot_be_saved(tmp_path: Path) -> N
 def test_the_old_password_stays_until_every_hsm_has_the_new_one(tmp_path: Path, kind: str) -> None:
     outside, old = Unattended(tmp_path), f"crypto_user:{ADMIN_PASSWORD}"
     outside.passwords["crypto_user"] = parse_source({kind: "cu"}, "", tmp_path)
-    outside.stored.secrets["cu"], outside.stored.parameters["cu"] = {"AWSCURRENT": old}, old
+    outside.stored.secrets["cu"], outside.stored.parameters["cu"] = {"AWSCURRENT": old, "AWSPENDING": old}, old
     (tmp_path / "cu").touch(0o600)
     (tmp_path / "cu").write_text(ADMIN_PASSWORD)
 
@@ -98,7 +98,8 @@ def test_the_old_password_stays_until_every_hsm_has_the_new_one(tmp_path: Path, 
     outside.consoles.cluster.cut_after = None
     assert outside.run("operation", "resume", str(outside.journal.written[0]["operation"])).code == 0
     assert current() == f"crypto_user:{outside.password('crypto_user')}" != old
-    assert (list(outside.stored.secrets["cu"]), list(outside.stored.parameters)) == (["AWSCURRENT"], ["cu"])
+    assert list(outside.stored.parameters) == ["cu"]
+    assert ("AWSPENDING" in outside.stored.secrets["cu"]) == (kind != "secretsmanager")
 
 
 @pytest.mark.parametrize(

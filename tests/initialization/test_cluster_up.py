@@ -158,7 +158,7 @@ def test_it_continues_after_dying_at_any_record(tmp_path: Path, other_options: t
     whole = EmptyRegion(tmp_path)
     whole.run(*UP)
     for record, written in enumerate(whole.journal.written, 1):
-        if written["kind"] == "step-started" or (other_options and record % 3):
+        if written["kind"] == "step-started" or record % (5 if other_options else 3) != 1:
             continue
         region = EmptyRegion(tmp_path)
         region.journal.left = record

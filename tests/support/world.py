@@ -51,6 +51,7 @@ from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Connection
 from hsmctl.initialization.io.ca_choice import lab_authority
@@ -259,7 +260,7 @@ class World:
             AwsClusterPlacement: FakeGrounds(),
             AwsBackups: FakeBackups(self.plane),
             **dict.fromkeys((AwsAccountAccess, AwsAccountRecords, AwsVpcSettings), self.account),
-            **dict.fromkeys((AwsRecoveryAccount, HostDrillFiles), self.recovery),
+            **dict.fromkeys((AwsRecoveryAccount, AwsClusterGroups, HostDrillFiles), self.recovery),
             AwsNetwork: self.network,
             network_cache: NoCache(),
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,

@@ -9,10 +9,12 @@ import click
 
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import aws_source
 from hsmctl.base.state_url import state_url
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement, policy, state_statements
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
 
@@ -38,6 +40,13 @@ class Policy:
 @click.option("--partition", default="", help="AWS partition: aws, aws-us-gov or aws-cn. Default: that of the region.")
 @click.option("--state", metavar="s3://BUCKET/PREFIX", help="Allow this shared state. Default: that of the context.")
 @click.option("--state-key", metavar="ARN", default="*", help="Limit the policy to this KMS key of the shared state.")
+@click.option(
+    "--sink",
+    "sinks",
+    metavar="WHERE",
+    multiple=True,
+    help="Allow secretsmanager:NAME or ssm:NAME besides the passwords that the context names; can be repeated.",
+)
 def show_policy(
     session: Session,
     role: str,
@@ -48,11 +57,16 @@ def show_policy(
     partition: str,
     state: str | None,
     state_key: str,
+    sinks: tuple[str, ...],
 ) -> int:
     """Print the least-privilege IAM policy of a role. Needs no AWS access."""
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
-    statements = policy(PolicyRole(role), scope)
+    named = [source for sink in sinks if (source := aws_source(sink))]
+    if len(named) < len(sinks):
+        raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
+    passwords = password_statements(PolicyRole(role), scope, session.stored.context, named)
+    statements = (*policy(PolicyRole(role), scope), *passwords)
     if url := state_url(state, "--state") if state else session.stored.context.state:
         statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
     warnings = tuple(policy_warnings(PolicyRole(role), scope))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from ipaddress import ip_network
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import UsageError
 from hsmctl.connection import Service
@@ -21,8 +22,10 @@ class AwsClusterGroups(Service):
         name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
         chosen = [{"Name": name, "Values": [source]}]
         with translated("ec2:DescribeNetworkInterfaces"):
-            rows = self.aws.client("ec2", region).describe_network_interfaces(Filters=chosen)["NetworkInterfaces"]
-        return tuple(row["PrivateIpAddress"] for row in rows if "PrivateIpAddress" in row)
+            found = rows(
+                self.aws.client("ec2", region).describe_network_interfaces, "NetworkInterfaces", Filters=chosen
+            )
+        return tuple(row["PrivateIpAddress"] for row in found if "PrivateIpAddress" in row)
 
     def prefixes(self, source: str, region: str) -> tuple[str, ...]:
         """The prefixes of a client's source: an instance, an interface, an address or a prefix."""

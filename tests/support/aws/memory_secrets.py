@@ -40,8 +40,6 @@ class MemorySecrets:
     def update_secret_version_stage(self, **request: str) -> dict[str, str]:
         stages = self.secrets[request["SecretId"]]
         assert stages.pop(request["VersionStage"]) == request["RemoveFromVersionId"]
-        if "MoveToVersionId" in request:
-            stages[request["VersionStage"]] = request["MoveToVersionId"]
         return {"Name": request["SecretId"]}
 
     def get_parameter(self, **request: str) -> dict[str, dict[str, str]]:
