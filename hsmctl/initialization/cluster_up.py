@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user import UserAccounts
-from hsmctl.aws.cluster import Cluster, ClusterState, called, is_id
+from hsmctl.aws.cluster import Cluster, ClusterState, HsmState, called, is_id
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
@@ -120,6 +120,7 @@ class ClusterUp(Service):
         anchor = self._anchor(cluster, request, state)
         ready = has_addresses(state, cluster) and all(self._issued(pem, cluster) for pem in state.ca_files.values())
         ready = ready and not needs_signature(cluster)
+        lacks_ca = self.context.customer_ca is not None and not self.context.customer_ca.exists()
         admin, users = self._users(cluster, request, host, ready=ready)
         fingerprint = self.use(CertificateChecker).fingerprint(anchor) if anchor else None
         target = UpTarget(
@@ -131,7 +132,7 @@ class ClusterUp(Service):
             admin=admin,
             users=users,
             client=ClientInputs(host=host, pem=None if needs_signature(cluster) else anchor, anchor_sha256=fingerprint),
-            client_is_ready=ready,
+            client_is_ready=ready and not lacks_ca,
             peers=self._peers(cluster, request, host),
             ending=Ending(request=request.digest, host=host, csr_out=request.csr_out),
         )
@@ -143,6 +144,7 @@ class ClusterUp(Service):
             *self._ca_checks(cluster, request, anchor),
             *creation,
             *self._context_checks(cluster),
+            *_cluster_checks(cluster, request.new.mode),
             *(_client_checks(state, cluster) if changes_client else ()),
         )
         plan = self.connection.plan(
@@ -316,6 +318,20 @@ def asks_the_same(operation: Operation, request: UpRequest) -> bool:
 def may_be_replaced(operation: Operation) -> bool:
     """Whether a new plan can take over: not while AWS may have begun a cluster or an HSM that it does not list yet."""
     return all(each.step.action not in _BUYING or each.state is StepState.FAILED for each in operation.left[:1])
+
+
+def _cluster_checks(cluster: Cluster, mode: str) -> Iterator[Precondition]:
+    """What keeps a cluster that exists from becoming the one that was asked for."""
+    name = cluster.cluster_id
+    if mode and cluster.mode and cluster.mode.upper() != mode:
+        fix = "leave out --mode, or choose another name for a new cluster"
+        yield Precondition(
+            what=f"{name} is {mode}", holds=False, why=f"it is {cluster.mode}, which cannot be changed", fix=fix
+        )
+    for hsm in cluster.hsms:
+        if hsm.state is HsmState.DEGRADED:
+            what, problem = f"{hsm.hsm_id} is healthy", f"{hsm.hsm_id} is DEGRADED"
+            yield Precondition(what=what, problem=problem, holds=False, why=hsm.message, fix=f"hsmctl status {name}")
 
 
 def _client_checks(state: ClientState, cluster: Cluster) -> Iterator[Precondition]:

@@ -143,6 +143,11 @@ def test_one_command_makes_a_usable_cluster_and_a_second_changes_nothing(region:
     again = region.run(*UP, "--admit", "sg-0a")
     assert (again.code, len(region.journal.written)) == (0, records)
     assert "nothing to change" in again.out
+    assert "cannot be changed" in region.run(*UP, "--mode", "non_fips").err
+    (cluster,) = region.plane.held.values()
+    sick = replace(cluster.hsms[0], state=HsmState.DEGRADED)
+    region.plane.held[cluster.cluster_id] = replace(cluster, hsms=(sick, *cluster.hsms[1:]))
+    assert f"{sick.hsm_id} is DEGRADED" in region.run(*UP).err
 
 
 def test_passwords_are_saved_before_buying_and_the_client_is_ready_before_initializing(region: EmptyRegion) -> None:
