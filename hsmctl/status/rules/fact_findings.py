@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster
@@ -182,8 +183,11 @@ def of_sessions(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
 def of_capacity(facts: Facts) -> Iterator[StatusFinding]:
     """Used part of each limit of this HSM type, in percent; none of these limits can be raised."""
     cluster, most = facts.cluster, limits(facts.cluster.hsm_type)
-    if cluster.hsms:
-        full = ": no more can be added" if len(cluster.hsms) >= HSMS else ""
+    if len(cluster.hsms) > HSMS:  # the limit does not hold here, as in the lab
+        beyond = _used_limit("HSMs", len(cluster.hsms), HSMS)
+        yield replace(beyond, severity=StatusSeverity.OK, says=f"{len(cluster.hsms)} HSMs; AWS allows {HSMS}")
+    elif cluster.hsms:
+        full = ": no more can be added" if len(cluster.hsms) == HSMS else ""
         yield _used_limit("HSMs", len(cluster.hsms), HSMS, after=full)
     if not isinstance(facts.coverage, Ok):
         return
