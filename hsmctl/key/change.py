@@ -23,6 +23,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import KeyAttributes
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
@@ -47,6 +48,7 @@ from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import USES
@@ -127,6 +129,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or none has any uses.
         """
+        self._check_changeable(scope)
         replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         usable = [key for key in chosen if key.attributes & {*USES}]
         if not usable:
@@ -150,6 +153,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
         """
+        self._check_changeable(scope)
         replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         steps, uri, disabled = [], exact_uris(keys), disabled_keys(self.journal.records(), at.identity)
         for key in chosen:
@@ -173,7 +177,11 @@ class KeyChange(Service):
         Raises:
             Conflict: No object matches, or several do.
         """
+        if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
+            self._check_changeable(scope)
         replica, at, keys, chosen = self.chosen(scope, choose, seconds)
+        if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
+            self._check_changeable(scope)
         told = ", ".join(
             f"{name} {text(value) if isinstance(value, bytes) else str(value).lower()}"
             for name, value in wanted.items()
@@ -232,6 +240,9 @@ class KeyChange(Service):
             raise Conflict("no matching key", f"no key on {found.replica.name} matches", "hsmctl key list")
         check_no_backing_key(found.chosen)
         return found
+
+    def _check_changeable(self, scope: ChangeScope) -> None:
+        self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsm.changing)
 
     def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
         if scope.cluster_id is None:

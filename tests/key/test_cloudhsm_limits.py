@@ -9,6 +9,8 @@ from support.command_run import hsmctl
 from support.world import World
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.key.rules.copy_rules import check_cloudhsm_takes, copy_template
 from hsmctl.token.rules.cloudhsm import CloudHsm, is_cloudhsm
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
@@ -40,6 +42,13 @@ def test_a_fips_cluster_is_not_asked_for_what_it_cannot_do(line, why, tmp_path, 
     world = World()
     ran = hsmctl(world, "key", *line.split())
     assert (ran.code, why in ran.err, world.journal.written) == (ExitCode.USAGE, True, []), ran.err
+
+
+@pytest.mark.parametrize("line", ["set k sign=false", "disable k", "enable k"])
+def test_attributes_are_not_changed_through_the_library(line):
+    token = TokenEntry(name="prod", module="/opt/cloudhsm/lib/libcloudhsm_pkcs11.so")
+    ran = hsmctl(World(), "key", *line.split(), context=Context(name="prod", tokens=(token,)))
+    assert (ran.code, "only cloudhsm-cli can" in ran.err) == (ExitCode.USAGE, True), ran.err
 
 
 def test_the_library_decides_if_the_mode_is_not_known():

@@ -78,6 +78,13 @@ class CloudHsm:
             return PKCS1_IN_FIPS
         return None
 
+    def changing(self) -> Limit | None:
+        """Why it cannot change attributes of keys."""
+        if self.replica.cluster_id:
+            return None
+        why = f"on CloudHSM only cloudhsm-cli can, and the token {self.replica.name} does not name its cluster"
+        return Limit(why, 'add cluster = "CLUSTER_ID" to the token in the context, and a client host')
+
     def _size(self, key_type: str, bits: int | None) -> Limit | None:
         if bits and key_type == "RSA" and str(bits) not in SIZES[KeyKind.RSA]:
             why = f"the key has {bits} bits, and CloudHSM takes RSA keys of 2048 to 4096 bits, in steps of 256"
