@@ -139,6 +139,8 @@ class StatusChecks(Service):
         yield _FactQuery(name, "hold", lambda: self.connection.holds.of(name))
         yield _FactQuery(name, "known_problems", lambda: self.connection.history.problems(name))
         yield _FactQuery(name, "last_check", lambda: self._last_check(name))
+        if not active:
+            yield _FactQuery(name, "operations", self.connection.operations.all)
         if active:
             yield _FactQuery(name, "unhealthy", lambda: metrics.samples(UNHEALTHY, active))
         if active and cluster.state in RUNNING_STATES:

@@ -16,6 +16,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.connection import Connection
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 NIGHT = {SafetyCheck.SIZE: "night", SafetyCheck.ZONES: "night"}
 OLD = [hsm.address for hsm in three_hsms().hsms]
@@ -80,3 +81,12 @@ def test_a_cluster_is_parked_only_on_purpose_and_with_its_backup(tmp_path: Path)
     assert not parking_backup(cluster, operations, (*backups, later))
     scale(connection, 1)
     assert not parking_backup(cluster, connection.operations.all(), backups)
+
+
+def test_status_calls_it_parked_unless_the_journal_does_not_know(tmp_path: Path) -> None:
+    world, connection = parked(tmp_path)
+    (status,) = connection.use(StatusChecks).look(StatusOptions())
+    assert (status.parked, status.problems) == (True, ())
+    world.journal.written.clear()
+    (status,) = connection.use(StatusChecks).look(StatusOptions())
+    assert (status.parked, status.severity) == (False, "critical")

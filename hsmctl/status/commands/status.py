@@ -21,6 +21,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.status.rules.cluster_findings import PARKED
 from hsmctl.status.rules.fact_findings import LAST_CHECK, UNFINISHED
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
@@ -250,7 +251,7 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
         (row, each)
         for row in shown.clusters
         for each in row.findings
-        if page.wide or each.severity != StatusSeverity.OK or each.about == LAST_CHECK
+        if page.wide or each.severity != StatusSeverity.OK or each.about == LAST_CHECK or each.brief == PARKED
     ]
     if told:
         yield ""
@@ -277,11 +278,15 @@ def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
         Column(title="NAME", cell=lambda row: row.name or ""),
         Column(title="CONTEXT", cell=lambda row: row.context or ""),
         Column(title="REGION", cell=lambda row: row.region, wide=len({row.region for row in rows}) < 2),
-        Column(title="STATE", cell=lambda row: row.state.upper()),
+        Column(title="STATE", cell=_state),
         Column(title="HSMS", cell=_hsms),
         *(Column(title=topic.upper(), cell=_cell(topic)) for topic in _TOPIC_COLUMNS),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _state(row: ClusterStatusRow) -> str:
+    return (PARKED if any(each.brief == PARKED for each in row.findings) else row.state).upper()
 
 
 def _hsms(row: ClusterStatusRow) -> str:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic, age
 
+PARKED = "parked"
 HSM1 = "hsm1.medium"
 HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
 """End of support of hsm1.medium (user guide, deprecation notifications)."""
@@ -49,6 +50,13 @@ def of_state(cluster: Cluster) -> Iterator[StatusFinding]:
         yield StatusFinding(
             topic=StatusTopic.STATE, severity=severity, brief=words, says=f"the cluster is {words}{why}"
         )
+
+
+def of_parking(cluster: Cluster, backup: Backup) -> StatusFinding:
+    """The finding about a parked cluster, instead of those about its state and its HSMs."""
+    says = f"parked without HSMs; its keys are in {backup.backup_id}"
+    fix = f"hsmctl cluster scale {cluster.cluster_id} --to 2"
+    return StatusFinding(topic=StatusTopic.STATE, severity=StatusSeverity.OK, brief=PARKED, says=says, fix=fix)
 
 
 def of_hsms(cluster: Cluster) -> Iterator[StatusFinding]:

@@ -11,6 +11,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Outcome
+from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
@@ -62,6 +63,8 @@ class Facts:
     expiries: Outcome[Sequence[CertificateExpiry]] | None = None
     reach: Outcome[ClientReach] | None = None
     hold: Outcome[Hold | None] | None = None
+    operations: Outcome[Sequence[Operation]] | None = None
+    """All operations of the journal; read only for a cluster without HSMs, which may be parked."""
     open_operations: Outcome[Sequence[str]] | None = None
     known_problems: Outcome[Sequence[KnownProblem]] | None = None
     journal_losses: Outcome[Sequence[str]] | None = None

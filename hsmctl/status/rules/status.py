@@ -13,11 +13,12 @@ from datetime import timedelta
 from functools import partial
 from typing import TypeVar
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
-from hsmctl.status.rules.cluster_findings import of_hsms, of_state, of_type, of_zones
+from hsmctl.status.rules.cluster_findings import PARKED, of_hsms, of_parking, of_state, of_type, of_zones
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
@@ -63,6 +64,11 @@ class ClusterStatus:
         """Findings that are not ok."""
         return tuple(each for each in self.findings if each.severity is not StatusSeverity.OK)
 
+    @property
+    def parked(self) -> bool:
+        """Whether the cluster was scaled to zero on purpose, and the backup of that is READY."""
+        return any(each.brief == PARKED for each in self.findings)
+
     def on(self, topic: StatusTopic) -> StatusFinding | None:
         """The worst finding about a topic."""
         return next((each for each in self.findings if each.topic is topic), None)
@@ -72,9 +78,9 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
     earlier = [*_findings_from(StatusTopic.KEYS, "last check", facts.known_problems, partial(of_known_problems, facts))]
     known = [each.details for each in earlier if each.details]
+    parked = _parked_in(facts)
     found = [
-        *of_state(facts.cluster),
-        *of_hsms(facts.cluster),
+        *([of_parking(facts.cluster, parked)] if parked else [*of_state(facts.cluster), *of_hsms(facts.cluster)]),
         *of_zones(facts.cluster),
         *_findings_from(StatusTopic.HSM, "health", facts.unhealthy, lambda seen: of_health(facts.cluster, seen)),
         *_findings_from(
@@ -97,6 +103,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
         *of_capacity(facts),
         *of_type(facts.cluster, facts.at),
         *_findings_from(StatusTopic.HOLD, "holds", facts.hold, of_hold),
+        *_findings_from(StatusTopic.OPERATION, "operations", facts.operations, lambda _: iter(())),
         *_findings_from(StatusTopic.OPERATION, "operations", facts.open_operations, of_operations),
         *_findings_from(StatusTopic.OPERATION, "operations", facts.journal_losses, of_journal_losses),
         *earlier,
@@ -141,6 +148,12 @@ def _findings_from(
             about=about,
             fix=error.hint,
         )
+
+
+def _parked_in(facts: Facts) -> Backup | None:
+    if isinstance(facts.operations, Ok) and isinstance(facts.backups, Ok):
+        return parking_backup(facts.cluster, facts.operations.value, facts.backups.value)
+    return None
 
 
 def _not_asked(facts: Facts) -> tuple[str, ...]:
