@@ -246,7 +246,7 @@ def _install_client_host(lab: LabFolder, configuration: LabConfiguration, client
 def _vpc(configuration: LabConfiguration) -> LabVpc:
     """Account, VPC and subnets for the emulated service."""
     subnets = {
-        zone: LabSubnet(subnet_id=configuration.subnets[zone], cidr=str(network))
+        zone: LabSubnet(subnet_id=configuration.subnets[zone], cidr=str(network), ipv6=True)
         for zone, network in configuration.networks.items()
     }
     return LabVpc(account_id=configuration.account_id, region=REGION, vpc_id=configuration.vpc_id, subnets=subnets)

@@ -38,9 +38,10 @@ def create_cluster(context: ServiceContext, request: Members) -> Members:
         raise invalid("Provided HsmType is not supported.")
     if "Mode" not in request:
         raise invalid(f"The mode must be given for HsmType {HSM_TYPE}.")
-    if request.get("NetworkType") == "DUALSTACK":
-        raise invalid("The subnets have no IPv6 CIDR block.")
     vpc_id, subnets = _subnets(context, request["SubnetIds"])
+    dual_stack = request.get("NetworkType") == "DUALSTACK"
+    if dual_stack and not all(context.subnets[each].ipv6 for each in subnets.values()):
+        raise invalid("The subnets have no IPv6 CIDR block.")
     cluster = ClusterRecord(
         cluster_id=new_id("cluster"),
         hsm_type=request["HsmType"],
@@ -48,6 +49,7 @@ def create_cluster(context: ServiceContext, request: Members) -> Members:
         vpc_id=vpc_id,
         security_group=new_ec2_id("sg"),
         subnets=subnets,
+        dual_stack=dual_stack,
         retention_days=_retention(request) or _DEFAULT_RETENTION,
         created=context.now,
         state=ClusterState.CREATE_IN_PROGRESS,
@@ -169,7 +171,7 @@ def _view(cluster: ClusterRecord) -> Members:
         "BackupRetentionPolicy": {"Type": "DAYS", "Value": cluster.retention_days},
         "ClusterId": cluster.cluster_id,
         "CreateTimestamp": cluster.created,
-        "Hsms": [hsm_view(cluster.cluster_id, hsm) for hsm in cluster.hsms.values()],
+        "Hsms": [hsm_view(cluster, hsm) for hsm in cluster.hsms.values()],
         "HsmType": cluster.hsm_type,
         "SecurityGroup": cluster.security_group,
         "SourceBackupId": cluster.source_backup,
@@ -177,7 +179,7 @@ def _view(cluster: ClusterRecord) -> Members:
         "StateMessage": cluster.message or None,
         "SubnetMapping": cluster.subnets,
         "VpcId": cluster.vpc_id,
-        "NetworkType": "IPV4",
+        "NetworkType": "DUALSTACK" if cluster.dual_stack else "IPV4",
         "Certificates": cluster.certificates,
         "TagList": tag_list(cluster.tags),
         "Mode": cluster.mode,

@@ -10,6 +10,7 @@ from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_ec2_id, 
 from hsmctl.lab.aws.cloudhsm_transition import build, clone_source
 from hsmctl.lab.aws.hsm_processes import ProcessState
 from hsmctl.lab.aws.json_model import Members
+from hsmctl.lab.network.dual_stack import ipv6
 
 _REMEMBERED = 64
 """How many former addresses a cluster avoids; a subnet has more."""
@@ -36,7 +37,7 @@ def create_hsm(context: ServiceContext, request: Members) -> Members:
     cluster.hsms[hsm.hsm_id] = hsm
     context.state.save()
     build(context, cluster, hsm)
-    return {"Hsm": hsm_view(cluster.cluster_id, hsm)}
+    return {"Hsm": hsm_view(cluster, hsm)}
 
 
 def delete_hsm(context: ServiceContext, request: Members) -> Members:
@@ -59,14 +60,15 @@ def delete_hsm(context: ServiceContext, request: Members) -> Members:
     return {"HsmId": hsm.hsm_id}
 
 
-def hsm_view(cluster_id: str, hsm: HsmRecord) -> Members:
+def hsm_view(cluster: ClusterRecord, hsm: HsmRecord) -> Members:
     """An HSM as DescribeClusters shows it."""
     return {
         "AvailabilityZone": hsm.zone,
-        "ClusterId": cluster_id,
+        "ClusterId": cluster.cluster_id,
         "SubnetId": hsm.subnet_id,
         "EniId": hsm.eni_id,
         "EniIp": hsm.address,
+        "EniIpV6": ipv6(hsm.address) if cluster.dual_stack else None,
         "HsmId": hsm.hsm_id,
         "HsmType": hsm.hsm_type,
         "State": hsm.state.upper(),

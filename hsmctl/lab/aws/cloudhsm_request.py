@@ -27,6 +27,7 @@ class LabSubnet:
 
     subnet_id: str
     cidr: str
+    ipv6: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +47,7 @@ class SubnetPlace(NamedTuple):
 
     vpc_id: str
     zone: str
+    ipv6: bool = False
 
 
 FindSubnets = Callable[[str, Collection[str]], Mapping[str, SubnetPlace]]
@@ -80,7 +82,10 @@ class ServiceContext:
         """The subnets in which a cluster can be created, by id."""
         if self.region.name != self.vpc.region:
             return self.made
-        own = {subnet.subnet_id: SubnetPlace(self.vpc.vpc_id, zone) for zone, subnet in self.vpc.subnets.items()}
+        own = {
+            subnet.subnet_id: SubnetPlace(self.vpc.vpc_id, zone, subnet.ipv6)
+            for zone, subnet in self.vpc.subnets.items()
+        }
         return {**own, **self.made}
 
     @property

@@ -52,6 +52,7 @@ class ClusterRecord:
     state: ClusterState
     since: float
     message: str = ""
+    dual_stack: bool = False
     source_backup: str | None = None
     """The backup it was created from."""
     tags: dict[str, str] = field(default_factory=dict)

@@ -83,7 +83,12 @@ class MotoService:
         with self._lock:
             zones = ec2_backends[self._account_id][region].subnets.values()
             found = [subnet for zone in zones for subnet in zone.values() if subnet.id in names]
-            return {subnet.id: SubnetPlace(subnet.vpc_id, subnet.availability_zone) for subnet in found}
+            return {
+                subnet.id: SubnetPlace(
+                    subnet.vpc_id, subnet.availability_zone, bool(subnet.ipv6_cidr_block_associations)
+                )
+                for subnet in found
+            }
 
     def answer(self, call: Call) -> Answer:
         """Answer a request.

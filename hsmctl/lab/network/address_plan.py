@@ -46,6 +46,7 @@ class HsmInterface:
     eni_id: str
     address: str
     group_id: str
+    dual_stack: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

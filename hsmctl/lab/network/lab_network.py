@@ -86,7 +86,10 @@ class LabNetwork:
         """Those of the named subnets that the network has."""
         rows = healthy_network(self.plan)["Subnets"] if region == REGION else ()
         found = (row for row in rows if row["SubnetId"] in names)
-        return {row["SubnetId"]: SubnetPlace(row["VpcId"], row["AvailabilityZone"]) for row in found}
+        return {
+            row["SubnetId"]: SubnetPlace(row["VpcId"], row["AvailabilityZone"], "Ipv6CidrBlockAssociationSet" in row)
+            for row in found
+        }
 
     def prepare(self, fault: Fault) -> Fault:
         """Check that the fault is possible in this lab's network.
@@ -150,6 +153,7 @@ def _hsm_interfaces(cluster: ClusterRecord) -> list[HsmInterface]:
             eni_id=hsm.eni_id,
             address=hsm.address,
             group_id=cluster.security_group,
+            dual_stack=cluster.dual_stack,
         )
         for hsm in cluster.hsms.values()
     ]

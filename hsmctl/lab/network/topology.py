@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology
+from hsmctl.lab.network.dual_stack import add_ipv6
 from hsmctl.lab.network.vpc import (
     EVERYWHERE,
     Document,
@@ -242,6 +243,8 @@ def healthy_network(plan: NetworkPlan) -> Document:
     if not plan.topology.on_premises:
         _add_client(document, plan)
     LINKS[plan.topology](document, plan)
+    if any(hsm.dual_stack for hsm in plan.hsms):
+        add_ipv6(document, plan.vpc_id, {hsm.eni_id for hsm in plan.hsms if not hsm.dual_stack})
     return document
 
 

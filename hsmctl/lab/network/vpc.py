@@ -6,6 +6,7 @@ from ipaddress import ip_network
 from typing import Any
 
 from hsmctl.lab.network.address_plan import HsmInterface, NetworkPlan, Topology, zone_id
+from hsmctl.lab.network.dual_stack import ipv6_block
 
 Row = dict[str, Any]
 """One object in the answer of a describe operation."""
@@ -88,7 +89,8 @@ def _table(plan: NetworkPlan, vpc_id: str, cidr: str, role: str) -> Row:
 
 def hsm_subnet(plan: NetworkPlan, place: int, zone: str) -> Row:
     """The subnet for HSMs in a zone."""
-    return subnet(plan, plan.vpc_id, plan.subnets[zone], zone, plan.within(f"{place}.0/24"))
+    cidr = plan.within(f"{place}.0/24")
+    return subnet(plan, plan.vpc_id, plan.subnets[zone], zone, cidr) | ipv6_block(cidr)
 
 
 def hsm_table(plan: NetworkPlan, zone: str) -> Row:
