@@ -86,7 +86,9 @@ class Rechecks(Service):
         return bool(checks) and not (checks[-1].replicas or checks[-1].well or is_itemized(checks[-1].at, known))
 
     def _clients(self, cluster: Cluster, hosts: Sequence[str]) -> None:
-        for host, outcome in self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS) if hosts else ():
+        for host, outcome in (
+            self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS, connect=True) if hosts else ()
+        ):
             if isinstance(outcome, Ok):
                 remember(self.connection.history, cluster.cluster_id, of_client(host, outcome.value), self.clock.now())
 

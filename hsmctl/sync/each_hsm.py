@@ -48,29 +48,32 @@ class EachHsmChecks(Service):
         login = self.connection.checking_login()
         if login is None:
             raise UsageError("the context has no crypto user", "keys cannot be listed", "set user and password in it")
+        logins = (login, *self.connection.further_logins())
         deadline = self.clock.monotonic() + seconds
         report = within(
-            lambda: self._read(cluster, host, login, deadline),
+            lambda: self._read(cluster, host, logins, deadline),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
         )
-        return self.use(ReplicaChecks).remembered(report)
+        return replace(self.use(ReplicaChecks).remembered(report), scope=report.scope)
 
-    def _read(self, cluster: Cluster, host: str | None, login: Login, deadline: float) -> Report:
+    def _read(self, cluster: Cluster, host: str | None, logins: Sequence[Login], deadline: float) -> Report:
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
             raise Conflict(cluster.cluster_id, "it has no ACTIVE HSM, or one without an address", "hsmctl hsm list")
         with self.connection.console.open(cluster.cluster_id, host) as console:
             entry = console.configuration().of(cluster.cluster_id)
             addresses = {hsm.hsm_id: hsm.addresses_for(entry.addresses if entry else ())[0] for hsm in hsms}
-            run = _Run(self, console.isolated([login]), login, addresses, deadline)
+            run = _Run(self, console.isolated(logins), logins, addresses, deadline)
             whole = run.whole_cluster(console.host)
             listings = run.single_hsms(hsms)
             if why := contradiction(whole, listings):
                 raise Unreachable("the readings contradict each other", why, _AGAIN)
             columns = zip(hsms, keys_of(whole, listings), strict=True)
-            report = compare([self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, login) for hsm, keys in columns])
+            report = compare(
+                [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
+            )
             differing = sorted(differing_replicas(report))
             for place, again in zip(differing, run.single_hsms([hsms[place] for place in differing]), strict=True):
                 if again != listings[place]:
@@ -78,7 +81,8 @@ class EachHsmChecks(Service):
         listed = self.plane.clusters([cluster.cluster_id])
         if {hsm.hsm_id for now in listed for hsm in now.active_hsms} != set(addresses):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
-        return replace(report, reads=1 + len(hsms) + len(differing))
+        scope = replace(report.scope, users=tuple(login.user for login in logins))
+        return replace(report, scope=scope, reads=len(logins) * (1 + len(hsms) + len(differing)))
 
     def _reading(self, cluster: Cluster, hsm: Hsm, address: str, keys: tuple[Key, ...], login: Login) -> Reading:
         replica = Replica(
@@ -91,26 +95,33 @@ class _Run:
     """The readings of one check."""
 
     def __init__(
-        self, checks: EachHsmChecks, cli: IsolatedCli, login: Login, addresses: Mapping[str, str], deadline: float
+        self,
+        checks: EachHsmChecks,
+        cli: IsolatedCli,
+        logins: Sequence[Login],
+        addresses: Mapping[str, str],
+        deadline: float,
     ) -> None:
         self._clock = checks.clock
         self._cli = cli
-        self._login = login
+        self._logins = logins
         self._addresses = addresses
         self._deadline = deadline
         self._sessions = threading.Semaphore(_AT_ONCE)
-        self._logins = threading.Lock()
+        self._turn = threading.Lock()
         self._failures: list[HsmctlError] = []
         self._differing: list[str] = []
 
     def whole_cluster(self, host: str) -> Listing:
         """Log in to the whole cluster and list its keys."""
-        with self._cli.open("", "", self._deadline) as session:
-            if len(session.serials) != len(self._addresses):
-                why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
-                raise Unreachable(host, why, f"hsmctl client check {shell_word(host)}")
-            session.log_in(self._login)
-            keys = _by_reference(session.keys())
+        keys: dict[str, ReportedKey] = {}
+        for login in self._logins:
+            with self._cli.open("", "", self._deadline) as session:
+                if len(session.serials) != len(self._addresses):
+                    why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
+                    raise Unreachable(host, why, f"hsmctl client check {shell_word(host)}")
+                session.log_in(login)
+                keys |= _by_reference(session.keys())
         self._differing = [reference for reference, key in keys.items() if key.differing]
         return Listing(session.serials, keys)
 
@@ -121,12 +132,16 @@ class _Run:
         for name, outcome in each(names, self._single_hsm, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 self._failures.append(outcome.error)
-                with self._logins:  # a login that is under way must be recorded before another check logs in
+                with self._turn:  # a login that is under way must be recorded before another check logs in
                     raise self._failures[0]
             found[name] = outcome.value
         return [found[name] for name in names]
 
     def _single_hsm(self, name: str) -> Listing:
+        listings = [self._as_user(name, login) for login in self._logins]
+        return Listing(listings[0].serials, {reference: key for one in listings for reference, key in one.keys.items()})
+
+    def _as_user(self, name: str, login: Login) -> Listing:
         with self._sessions:
             self._stop_after_failure()
             try:
@@ -134,16 +149,16 @@ class _Run:
                     if len(session.serials) != 1:
                         why = f"it lists {counted(len(session.serials), 'HSM')} although it reaches only one"
                         raise Unreachable("cloudhsm-cli", why)
-                    self._log_in(name, session)
+                    self._log_in(name, session, login)
                     return Listing(session.serials, self._keys(session))
             except HsmctlError as error:
                 raise self._failed(name, error) from error
 
-    def _log_in(self, name: str, session: ReadingSession) -> None:
-        with self._logins:
+    def _log_in(self, name: str, session: ReadingSession, login: Login) -> None:
+        with self._turn:
             self._stop_after_failure()
             try:
-                session.log_in(self._login)
+                session.log_in(login)
             except HsmctlError as error:
                 raise self._failed(name, error) from error
 
@@ -152,7 +167,7 @@ class _Run:
         if len(self._differing) > _MOST_SINGLE_KEYS:
             return _by_reference(session.keys())
         keys = _by_reference(session.keys(verbose=False))
-        for reference in filter(keys.__contains__, self._differing):
+        for reference in keys.keys() & self._differing:
             del keys[reference]
             keys |= _by_reference(session.keys({"key-reference": reference}))
         return keys

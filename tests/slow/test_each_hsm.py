@@ -75,6 +75,7 @@ def test_other_clients_end_in_not_read_and_lock_nobody_out() -> None:
     with lab_with_user("--hsms 3 --seed-keys 8") as hsms:
         hsmctl(f"lab fault inject key-missing --hsm {hsms[1]} --key pin-block-004")
         hsmctl(CHECK, [1], f"missing on {hsms[1]}")
+        hsmctl("status", [1], "pin-block-004")
         for reading, cause in (("fail", "Failed to connect"), ("hang", "time limit"), ("list", "lists 3 HSMs")):
             (HOME / "etc/lab.json").write_text(json.dumps({"members_missing": reading}))
             ended = hsmctl(f"{CHECK} --timeout 30s", [1], "not read")
@@ -87,6 +88,21 @@ def test_other_clients_end_in_not_read_and_lock_nobody_out() -> None:
         for _ in range(6):
             hsmctl(CHECK, [1, 6], "not read")
         assert failed_logins() == 1
+
+
+def test_a_dual_stack_cluster_is_read_over_ipv6_behind_exec() -> None:
+    with own_lab("--empty") as folder:
+        hsmctl("cluster up orders --hsms 2 --network-type DUALSTACK --confirm orders")
+        client = folder / CLIENT
+        add_client("own", f'exec = ["env"]\ncli = "{client}/bin/cloudhsm-cli"\nconfig_folder = "{client}/etc"')
+        addresses = data("hsm list", "[].address6")
+        shell(f"{client}/bin/configure-cli -a {addresses[0]}")
+        hsmctl("client fix own")
+        hsmctl("client check own", says="1 client configured")
+        hsmctl("net explain --family 6", says="2 of 2 pairs reachable")
+        hsmctl("net probe --client own", says="4 of 4 pairs reachable")
+        hsmctl("key generate aes --label a")
+        assert sorted(data(CHECK, "replicas[].address")) == sorted(addresses)
 
 
 @on_scratch_host

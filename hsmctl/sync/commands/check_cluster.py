@@ -154,13 +154,14 @@ def check_evidence(
     asked: frozenset[EvidenceLevel],
     wanted: EvidenceOptions,
     seconds: float | None,
+    warnings: tuple[str, ...] = (),
 ) -> int:
     """Check a real cluster, print the result and return the exit code."""
     found, report = checked_cluster(session, cluster, asked, wanted.client, seconds)
     code = report.exit_code
     if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
-    return session.show(COVERAGE, _document(report, asked, session), region=found.region, code=code)
+    return session.show(COVERAGE, _document(report, asked, session), region=found.region, warnings=warnings, code=code)
 
 
 def checked_cluster(

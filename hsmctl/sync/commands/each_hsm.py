@@ -9,6 +9,7 @@ from hsmctl.base.fanout import within
 from hsmctl.cli.session import Session
 from hsmctl.sync.commands.check_cluster import EvidenceOptions, check_evidence, find_cluster
 from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, document
+from hsmctl.sync.commands.run_check import remember_comparison
 from hsmctl.sync.each_hsm import EachHsmChecks
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 
@@ -32,9 +33,11 @@ def check_each_hsm(session: Session, cluster: str | None, wanted: EvidenceOption
         report = connection.use(EachHsmChecks).check(found, wanted.client, seconds=left)
     except HsmctlError as error:
         warning = f"Single HSMs were not read, so this is the evidence of the whole cluster. Cause: {error}"
-        session.out.say(f"warning: {warning}. Fix: {error.hint}" if error.hint else f"warning: {warning}")
-        return check_evidence(session, cluster, frozenset(EvidenceLevel), wanted, seconds)
+        warning += f". Fix: {error.hint}" if error.hint else ""
+        return check_evidence(session, cluster, frozenset(EvidenceLevel), wanted, seconds, (warning,))
+    for user in report.scope.users[: 1 if report.differences else None]:  # a problem is stored once
+        remember_comparison(connection.history, report, user, connection.clock.now())
     answer = document(report, CheckRequirements(full_scope=wanted.full_scope), None, connection.aws.requests)
-    answer = replace(answer, reads_limit=1 + 2 * len(report.readings))
+    answer = replace(answer, reads_limit=len(report.scope.users) * (1 + 2 * len(report.readings)))
     warnings = (*answer.warnings, _EXPERIMENTAL)
     return session.show(CHECK, answer, region=found.region, warnings=warnings, code=answer.exit)
