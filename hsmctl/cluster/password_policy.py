@@ -26,7 +26,9 @@ def password_statements(
     Every role that uses keys reads the crypto users' passwords. A provisioner reads and saves all of them, break-glass
     reads all, and the role kms reads all and saves that of kmsuser.
     """
-    logins = [] if role is PolicyRole.BACKUP else [context.password, *(token.password for token in context.tokens)]
+    others = (context.passwords.get(user.lower()) for user in context.crypto_users)
+    users = [context.password, *others, *(token.password for token in context.tokens)]
+    logins = [] if role is PolicyRole.BACKUP else users
     saved = {
         PolicyRole.PROVISIONER: [context.password, *context.passwords.values()],
         PolicyRole.KMS: [context.passwords.get(KMS_USER)],

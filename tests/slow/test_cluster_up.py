@@ -53,7 +53,9 @@ def test_it_is_killed_in_every_step_and_nothing_happens_twice() -> None:
             hsmctl(UP, (KILLED,), prepare=partial(die_at, "step-done", step["number"]))
         hsmctl(UP)
         check_usable(folder)
-        events = boto3.client("cloudtrail").get_paginator("lookup_events").paginate().build_full_result()["Events"]
+        events = (
+            boto3.Session().client("cloudtrail").get_paginator("lookup_events").paginate().build_full_result()["Events"]
+        )
         names = [event["EventName"] for event in events]
         assert [names.count(name) for name in ("CreateCluster", "CreateHsm", "InitializeCluster")] == [1, 3, 1]
         assert data("operation list --all", "[].state") == ["finished"]
@@ -95,9 +97,11 @@ def use_aws_and_exec(folder: Path) -> None:
 
 
 def passwords(*more: str) -> dict[str, str]:
-    secrets = boto3.client("secretsmanager")
+    secrets = boto3.Session().client("secretsmanager")
     texts = [secrets.get_secret_value(SecretId=name)["SecretString"] for name in ("hsm/admin", "hsm/ops_cu", *more)]
-    texts.append(boto3.client("ssm").get_parameter(Name="/hsm/admin2", WithDecryption=True)["Parameter"]["Value"])
+    texts.append(
+        boto3.Session().client("ssm").get_parameter(Name="/hsm/admin2", WithDecryption=True)["Parameter"]["Value"]
+    )
     return {each["username"]: each["password"] for each in map(json.loads, texts)}
 
 

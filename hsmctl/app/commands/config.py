@@ -163,6 +163,8 @@ class ContextDetails:
     user: str | None
     password: str | None
     """Source of the password, never the password."""
+    passwords: Mapping[str, str | None]
+    """Sources of other users' passwords."""
     crypto_users: tuple[str, ...]
     customer_ca: str | None
     hardware_roots: tuple[str, ...]
@@ -200,6 +202,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         clusters=context.clusters,
         user=context.user or None,
         password=_place(context.password),
+        passwords={user: _place(source) for user, source in context.passwords.items()},
         crypto_users=context.crypto_users,
         customer_ca=str(context.customer_ca) if context.customer_ca else None,
         hardware_roots=tuple(map(str, context.hardware_roots)),
@@ -289,6 +292,7 @@ EXAMPLE = """\
 # user = "ops_check"                    # crypto user that reads the keys
 # password = { keyring = ["hsmctl", "ops_check"] }
 #            # or { prompt = true }, { file = "…" }, { fd = 3 }, { command = ["pass", "hsm/ops_check"] }
+# passwords.admin = { secretsmanager = "hsm/admin" }    # or { ssm = "…" }; for changes without a terminal
 # crypto_users = ["app_pay"]            # sync check lists their keys too; see passwords
 # customer_ca = "customerCA.crt"
 # deep_allow = ["app-*"]                # labels of the keys that sync check --deep may use
