@@ -32,6 +32,12 @@ def hsms() -> Iterator[list[str]]:
         yield hsmctl("--lab hsm list -o name").out.split()
 
 
+@pytest.fixture(autouse=True)
+def _no_fault_is_left(hsms: list[str]) -> Iterator[None]:
+    yield
+    hsmctl("lab fault clear --all")
+
+
 def operator() -> Operator:
     """Gives every new user the password of ops_cu."""
     admin, user = (Path("lab/secrets", name).read_text().strip() for name in ("admin", "ops_cu"))
@@ -87,7 +93,6 @@ def test_a_key_fault(fault: str, hsms: list[str]) -> None:
         hsmctl("lab fault clear --all")
     run(steps["release"])
     assert_green()
-    hsmctl("lab fault clear --all")
 
 
 @pytest.mark.parametrize("repaired", [False, True], ids=["cleared", "repaired"])
@@ -102,4 +107,3 @@ def test_a_user_fault(fault: str, hsms: list[str], *, repaired: bool) -> None:
     else:
         hsmctl("lab fault clear --all")
     assert_green()
-    hsmctl("lab fault clear --all")
