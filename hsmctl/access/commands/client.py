@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import click
@@ -22,6 +22,8 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View, list_view
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.sync.commands.last_check import exchange_findings
+from hsmctl.sync.rules.cluster_evidence import CoverageFinding
+from hsmctl.sync.rules.known_problems import of_client
 
 _cluster_option = click.option(
     "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
@@ -94,14 +96,12 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     session.check_account(cluster)
     found = connection.account.only(cluster)
     rows: list[FindingRow] = []
-    seen: dict[str, list[str]] = {}
+    seen: dict[str, Sequence[CoverageFinding | str]] = {}
     names = hosts or connection.clients.names()
     seconds = max(1.0, deadline - session.age())
     for name, outcome in connection.use(ClientSetups).check(found, names, seconds=seconds, connect=True):
         if not isinstance(outcome, Failed):
-            seen[f"client {name}"] = [
-                f"client {name}: {one.says}" for one in outcome.value if one.level is FindingLevel.BAD
-            ]
+            seen |= of_client(name, outcome.value)
         rows += [_silent(name, outcome)] if isinstance(outcome, Failed) else map(_row, outcome.value)
     ordered = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     document = ClientCheck(

@@ -254,7 +254,7 @@ def of_coverage(
     """
     evidence = report.evidence
     absent = {
-        KEY_METRIC: sum(len(each.references) for each in known if each.cause in (MISSING, LOST, HALF_DELETED)),
+        KEY_METRIC: sum(len(each.references) or 1 for each in known if each.cause in (MISSING, LOST, HALF_DELETED)),
         USER_METRIC: sum(Trouble.COVERAGE in each.says for each in known if each.kind is EvidenceKind.USER),
     }
     for each in report.findings:

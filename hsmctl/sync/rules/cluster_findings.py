@@ -74,7 +74,8 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
                 NextStep(StepAction.REPAIR, "Clear the failed-login guard", "", f"hsmctl login reset {name}"),
                 NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
             )
-            found = replace(found, steps=steps, listed_by=user)
+            headline = f"The password of {user} was refused; hsmctl does not try it again"
+            found = replace(found, headline=headline, steps=steps, listed_by=user)
         elif error.hint:
             found = replace(found, effect=f"{found.effect} Next: {error.hint}")
         yield found
