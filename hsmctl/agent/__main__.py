@@ -7,6 +7,7 @@ LOCK is held while the module is SoftHSM, which destroys tokens if two processes
 
 from __future__ import annotations
 
+import gc
 import os
 import resource
 import signal
@@ -24,6 +25,7 @@ from hsmctl.agent.operations import OPERATIONS
 
 def main(path: str, lock: str | None = None) -> None:
     """Answer requests until standard input ends."""
+    gc.freeze()  # collections during a listing would search the imported modules again and again
     signal.signal(signal.SIGTERM, _leave)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     incoming = os.fdopen(os.dup(0), "rb")

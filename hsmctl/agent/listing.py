@@ -8,7 +8,6 @@ this in a process that lists many tokens. Standard library only: this file is se
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -41,6 +40,8 @@ LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
 @contextmanager
 def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterator[ReadPage]:
     """Read pages in parallel. The additional sessions are opened for the first long page and closed at the end."""
+    from concurrent.futures import ThreadPoolExecutor  # it imports logging, which SoftHSM's listing does not need
+
     readers, others = [module.reader(session)], list[ModuleSession]()
 
     def read(page: list[int]) -> list[dict[str, Any] | None]:

@@ -43,6 +43,7 @@ _X25519 = bytes.fromhex("06032b656e")
 _OCTETS = b"\x04\x20"
 """The DER prefix of an OCTET STRING of 32 bytes."""
 _ML_DSA = {"ML-DSA-44": 1, "ML-DSA-65": 2, "ML-DSA-87": 3}
+_TPM_USES = ("sign", "verify", "encrypt", "decrypt")
 _CIPHERS = (0x00, 0x15, 0x1F)
 """CKK_RSA, CKK_DES3 and CKK_AES: the key types that encrypt and wrap."""
 
@@ -56,7 +57,8 @@ def generate(module: Module, session: ModuleSession, args: Mapping[str, Any]) ->
         Refused: The arguments describe no valid key, or the token cannot generate it.
     """
     with open_session(module, session) as token:
-        return _list_objects(module, session, *_generate_objects(token, args))
+        generate_objects = _generate_on_tpm if module.manufacturer().startswith("tpm2-software") else _generate_objects
+        return _list_objects(module, session, *generate_objects(token, args))
 
 
 def create(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -216,6 +218,22 @@ def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple
     if kind == "ml-dsa" and size in _ML_DSA:
         return _generate_ml_dsa(session, _ML_DSA[size], pair)
     raise Refused("CKR_ARGUMENTS_BAD", f"unknown key kind {kind} or size {size}")
+
+
+def _generate_on_tpm(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Generate a pair, then set its uses: tpm2-pkcs11 ties CKA_ENCRYPT to CKA_SIGN, and CKA_VERIFY to CKA_DECRYPT."""
+    asked = args.get("attributes") or {}
+    if args.get("kind") not in ("rsa", "ec"):
+        return _generate_objects(session, args)
+    public, private = asked.get("public") or {"verify": True}, asked.get("private") or {"sign": True}
+    sign = bool(private.get("sign"))
+    decrypt = bool(private.get("decrypt")) or (sign and args["kind"] == "rsa")  # it signs by decrypting
+    tied = {"public": {**public, "encrypt": sign, "verify": decrypt}, "private": {**private, "decrypt": decrypt}}
+    made = _generate_objects(session, {**args, "attributes": tied})
+    for half, wanted in zip(made, (public, private), strict=True):
+        for attribute, value in template({use: bool(wanted.get(use)) for use in _TPM_USES}).items():
+            half[attribute] = value
+    return made
 
 
 def generate_ed25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[Any, ...]:

@@ -14,7 +14,7 @@ from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_create import CURVES, absent_uses, derived_defaults, generate_ed25519
 from hsmctl.agent.operations_mechanism import offers, prepare_mechanism
 from hsmctl.agent.operations_token import ckr_of, open_session
-from hsmctl.agent.operations_use import use_key
+from hsmctl.agent.operations_use import use_key, verify_with
 
 if TYPE_CHECKING:
     import pkcs11
@@ -173,7 +173,7 @@ def _wraps(module: Module, key: Any, name: str) -> bool:  # noqa: ANN401 - pytho
 
 def _signs(key: Any, public: Any, mechanism: Mapping[str, Any]) -> bool:  # noqa: ANN401 - python-pkcs11's keys
     signature = key.sign(_DATA, **prepare_mechanism(mechanism).arguments)
-    return bool(public.verify(_DATA, signature, **prepare_mechanism(mechanism).arguments))
+    return verify_with(public, prepare_mechanism(mechanism), _DATA, signature)
 
 
 def _derives(private: Any, point: str) -> bool:  # noqa: ANN401 - python-pkcs11's key

@@ -33,6 +33,8 @@ _KEY_TYPES = {"EC_MONTGOMERY": MONTGOMERY, "HKDF": 0x42, "CLOUDHSM_ML_DSA": CKK_
 """Key types of PKCS#11 3.1 and of CloudHSM that python-pkcs11 does not name; they are added to its enum."""
 CLOUDHSM_PARAMETER_SET = cast("pkcs11.Attribute", 0x8000061D)
 """UNCONFIRMED: the number of CKA_PARAMETER_SET with the vendor bit, like CloudHSM's mechanisms."""
+_NSS_DB = cast("pkcs11.Attribute", 0xD5A0DB00)
+"""CKA_NSS_DB, `nss_db` in requests: the public value of a private key. NSS unwraps an EC key only with it."""
 Template = dict["pkcs11.Attribute", Any]
 _BYTES = (
     "LABEL",
@@ -99,7 +101,7 @@ def template(raw: Mapping[str, Any]) -> Template:
     # When it unwraps or derives a key, SoftHSM refuses every attribute that follows CKA_MODIFIABLE=false.
     names = sorted(raw, key=lambda name: name == "modifiable")
     try:
-        values = {Attribute[name.upper()]: _value(name, raw[name]) for name in names}
+        values = {_NSS_DB if name == "nss_db" else Attribute[name.upper()]: _value(name, raw[name]) for name in names}
         for attribute, value in values.items():
             # If python-pkcs11 cannot pack a value, it frees memory it never allocated, which ends the process. So test
             # first.
@@ -209,6 +211,7 @@ def _mapper() -> AttributeMapper:
         mapper.register_handler(Attribute[name], lambda value: value.encode() if value == "" else bytes(value), bytes)
     for attribute in (Attribute.CLASS, Attribute.KEY_TYPE, CLOUDHSM_PARAMETER_SET):
         mapper.register_handler(attribute, struct.Struct("L").pack, lambda value: struct.unpack("L", value)[0])
+    mapper.register_handler(_NSS_DB, bytes, bytes)
     return mapper
 
 

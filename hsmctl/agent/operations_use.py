@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -74,7 +75,19 @@ def verify(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     with open_session(module, session) as token:
         key = _permitted_key(module, session, token, args, "verify")
         mechanism = prepare_for_token(token, args.get("mechanism") or {})
-        return {"fits": key.verify(data, signature, **mechanism.arguments)}
+        return {"fits": verify_with(key, mechanism, data, signature)}
+
+
+def verify_with(key: Any, mechanism: Prepared, data: bytes, signature: bytes) -> bool:  # noqa: ANN401 - python-pkcs11's key
+    """Whether the key made the signature. A MAC is computed again if the token cannot verify it, as NSS with CMAC."""
+    from pkcs11 import MechanismInvalid, SecretKey
+
+    try:
+        return bool(key.verify(data, signature, **mechanism.arguments))
+    except MechanismInvalid:
+        if not isinstance(key, SecretKey) or not hasattr(key, "sign"):
+            raise
+        return hmac.compare_digest(key.sign(data, **mechanism.arguments), signature)
 
 
 def mac_begin(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:

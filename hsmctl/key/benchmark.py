@@ -8,11 +8,11 @@ from contextlib import ExitStack
 
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Service
+from hsmctl.key.refusals import check_session_keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.benchmarks import BENCHES, Bench, together
 from hsmctl.token.rules.mechanism import Speed, TokenFacts
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.rules.transport_name import is_software
 
 
 class KeyBench(Service):
@@ -28,6 +28,7 @@ class KeyBench(Service):
         Raises:
             Conflict: The token does not support one of them, or none at all.
         """
+        check_session_keys(facts, "cannot run the benchmark")
         chosen = [BENCHES[name] for name in names] or [each for each in BENCHES.values() if each.offered(facts)]
         missing = next((each for each in chosen if not each.offered(facts)), None)
         if missing or not chosen:
@@ -60,7 +61,7 @@ class KeyBench(Service):
         whole = patience + seconds * len(benches)
         with ExitStack() as stack:
             replica, first = stack.enter_context(self.connection.token_opener.opened(replicas, whole))
-            if processes > 1 and is_software(first.objects.describe()):
+            if processes > 1 and first.objects.describe().is_softhsm:
                 raise Conflict(
                     "cannot run the benchmark", "SoftHSM supports only one process for each folder", "use --threads N"
                 )

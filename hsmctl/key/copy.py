@@ -24,6 +24,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.key_pairs import public_key_of
 from hsmctl.key.new_keys import narrowed, rejected
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.refusals import explained_storage
@@ -48,6 +49,7 @@ from hsmctl.key.rules.copy_rules import (
 from hsmctl.key.rules.rights import as_words, restrictions_of
 from hsmctl.key.transport_keys import KeyTransport, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
@@ -71,6 +73,8 @@ class _WrappedKey:
     """The key as the source lists it."""
     hash_name: str
     """The OAEP hash that both tokens support."""
+    public: Mapping[str, Value]
+    """Public values that the target needs to unwrap the key."""
 
 
 class KeyCopy(Service):
@@ -195,13 +199,15 @@ class KeyCopy(Service):
         self._transport.delete_leftovers(source, token)
         here = token.objects.describe()
         listed = _find_unchanged(token, key, source)
+        point = _point_for_nss(token, listed) if there.is_nss else {}
         with self._transport.temporary(source, token) as name:
             between = self._transport.create_aes_key(token, name)
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
             sealing = token.objects.create({**public, **numbers, "encrypt": False, "verify": False})
             hash_name = oaep_hash(here, there)
             sealed = token.uses.wrap(sealing, between, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
-            return _WrappedKey(sealed, token.uses.wrap(between, listed, aes_key_wrap(here)).data, listed, hash_name)
+            data = token.uses.wrap(between, listed, aes_key_wrap(here)).data
+            return _WrappedKey(sealed, data, listed, hash_name, point)
 
     def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> None:
         """Unwrap the key with its original attributes; a copy that differs is deleted."""
@@ -209,7 +215,8 @@ class KeyCopy(Service):
         _check_free(token, listed, target)
         between = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
         try:
-            copy = token.uses.unwrap(between, wrapped.data, aes_key_wrap(facts), _template(token, listed))
+            template = {**_template(token, listed), **wrapped.public}
+            copy = token.uses.unwrap(between, wrapped.data, aes_key_wrap(facts), template)
         except DeviceError as error:
             if not (kept := restrictions_of(listed)):
                 raise
@@ -261,6 +268,12 @@ def _check_earlier_plan(step: Step, here: TokenFacts, there: TokenFacts) -> None
     if None in (source.token, target.token) and is_software(there) and not is_software(here):
         why = f"{target.name} is a software token"
         raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
+
+
+def _point_for_nss(token: Token, listed: Key) -> dict[str, Value]:
+    """The point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
+    size = ORDER_BYTES.get(listed.curve or "") if listed.key_type == "EC" else None
+    return {"nss_db": public_key_of(token, listed)[-1 - 2 * size :]} if size else {}
 
 
 def _template(token: Token, listed: Key) -> dict[str, Value]:

@@ -20,7 +20,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Peer, Value
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.mechanism import DERIVES, Mechanism
+from hsmctl.token.rules.mechanism import DERIVES, Mechanism, explain_missing
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported, find_one
 
@@ -82,6 +82,12 @@ class KeyDerive(Service):
             except DeviceError as error:
                 if error.ckr not in _KEPT or "sensitive" not in key.attributes:
                     raise
+                if not (facts := token.objects.describe()).offers(how.name):
+                    what, why = f"{replica.name} does not support HKDF", explain_missing(facts, [how.name], DERIVES)
+                    raise DeviceError(what, why, "hsmctl token show", ckr=error.ckr) from error
+                if "derive" not in key.attributes:
+                    why, fix = f"the key has no permission to derive ({error.ckr})", "hsmctl key set KEY derive=true"
+                    raise DeviceError(f"cannot derive with {key.identity}", why, fix, ckr=error.ckr) from error
                 why = f"{key.identity} is sensitive, so the derived secret is too ({error.ckr})"
                 raise DeviceError(
                     f"{replica.name} does not reveal the HKDF secret",

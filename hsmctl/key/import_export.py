@@ -193,6 +193,10 @@ class KeyMove(Service):
             explain_unsupported_type(replica, token, KINDS.get(int(imported.template.get("key_type", -1))), error)
             if not imported.wrapped_form or error.ckr not in _NO_PLAINTEXT:
                 raise
+            if not any("unwrap" in each.uses for each in token.objects.describe().mechanisms):
+                why = f"it refuses the key in the clear ({error.why}) and has no mechanism that unwraps keys"
+                fix = "import it with the token's own tool, or create a new key: hsmctl key generate"
+                raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
         return self._unsealed(replica, token, imported, template)
 
     def _unsealed(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:

@@ -17,6 +17,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import signed_by
+from hsmctl.key.refusals import explained_use
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
@@ -83,7 +84,8 @@ def signer(token: Token, private: Key) -> Sign:
     def sign(data: bytes, algorithm: str, digest: str) -> bytes:
         how = signing_method(private, algorithm, digest or "sha256")
         given = data if how.token_hashes else signature_input(how, [data], prehashed=False)
-        made = token.uses.use("sign", private, how.mechanism, given).data
+        with explained_use(token, "sign", private, how.mechanism):
+            made = token.uses.use("sign", private, how.mechanism, given).data
         return KeyFormats().der_signature(made) if how.algorithm == "ecdsa" else made
 
     return sign

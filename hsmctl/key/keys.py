@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
@@ -11,11 +11,10 @@ from hsmctl.connection import Service
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.refusals import generate_or_explain
 from hsmctl.sync.key_coverage import Coverage, KeyCoverage
-from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
-from hsmctl.token.rules.replica import Inventory, Replica
+from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.token_opener import no_hsm_error, time_share
 
 
@@ -90,7 +89,7 @@ class Keys(Service):
             raise no_hsm_error()
         login = self.connection.login(replicas[0])
         deadline = self.clock.monotonic() + seconds
-        for reading in self.use(ReplicaChecks).readings(replicas, seconds=seconds):
+        for reading in self._readings(replicas, seconds):
             if isinstance(reading.outcome, Ok) and not allow_duplicate:
                 _check_name_is_free(spec, reading.outcome.value, reading.replica)
         where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
@@ -99,6 +98,11 @@ class Keys(Service):
         made = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
         self.journal.append("key-generated", {"label": spec.label, "seen_on": made.seen_on})
         return made
+
+    def _readings(self, replicas: Sequence[Replica], seconds: float) -> Iterable[Reading]:
+        from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which a listing does not need
+
+        return self.use(ReplicaChecks).readings(replicas, seconds=seconds)
 
     def _make(self, replica: Replica, login: Login, spec: KeySpec, deadline: float) -> tuple[Key, ...]:
         """Create the objects, and record in the journal whether they exist or whether that is unknown."""
@@ -126,7 +130,7 @@ class Keys(Service):
         wanted = {(key.identity, key.material) for key in keys}
         while True:
             left = max(0.5, deadline - self.clock.monotonic())
-            readings = list(self.use(ReplicaChecks).readings(replicas, seconds=left))
+            readings = [*self._readings(replicas, left)]
             seen = {
                 reading.replica.name
                 for reading in readings

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from hsmctl.base.errors import DeviceError
+from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
@@ -23,6 +23,8 @@ _ON_CLOUDHSM = {
     KeyKind.ED25519: "Ed25519 needs SDK 5.18 and a cluster of hsm2m.medium in NON_FIPS mode: hsmctl cluster show",
     KeyKind.ML_DSA: "ML-DSA needs SDK 5.18 and hsm2m.medium; try: cloudhsm-cli key generate-asymmetric-pair ml-dsa",
 }
+_NO_CURVE = ("CKR_CURVE_NOT_SUPPORTED", "CKR_DOMAIN_PARAMS_INVALID")
+_CURVES = "hsmctl token doctor tests each curve"
 _Cause = tuple[str, str]
 """Why, and the next step."""
 
@@ -74,6 +76,8 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
             f"the key has no permission to {use}, only to {uses}",
             "use a key for this purpose: hsmctl key generate --for",
         )
+    if ckr == "CKR_KEY_TYPE_INCONSISTENT" and not token.objects.describe().offers(mechanism.name):
+        ckr = "CKR_MECHANISM_INVALID"  # NSS's return value for wrapping with a mechanism that it does not have
     if ckr == "CKR_MECHANISM_INVALID" and use.endswith("wrap") and mechanism.name.endswith(_RARE_WRAPS):
         return f"the token does not {use} keys with {mechanism.name}", "--algorithm aes-kwp, with an AES key"
     if ckr in _PARAMETERS:
@@ -120,18 +124,27 @@ def _cloudhsm_setting(mechanism: str) -> _Cause | None:
     return None
 
 
+def check_session_keys(facts: TokenFacts, what: str) -> None:
+    """Raise Conflict if the token cannot hold the temporary keys of a test."""
+    if facts.library.startswith("tpm2-software"):
+        why = "tpm2-pkcs11 has no session keys, and no key is stored for a test"
+        raise Conflict(what, why, "hsmctl token show lists its mechanisms")
+
+
 def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[Key, ...]:
     """Generate a key.
 
     Raises:
         DeviceError: The token refused; the error says what it lacks.
     """
+    what = f"{replica.name} cannot create {'a' if spec.kind is KeyKind.GENERIC else 'an'} {spec.kind} key"
     try:
-        with explain_unsupported(
-            token, f"{replica.name} cannot create an {spec.kind} key", MAKES[spec.kind], GENERATES
-        ):
+        with explain_unsupported(token, what, MAKES[spec.kind], GENERATES):
             return token.generate(spec)
     except DeviceError as error:
+        if spec.kind is KeyKind.EC and error.ckr in _NO_CURVE:
+            why = f"it does not have the curve {spec.size} ({error.ckr})"
+            raise DeviceError(what, why, _CURVES, ckr=error.ckr) from error
         is_about_type = spec.kind in _ON_CLOUDHSM and error.ckr != "CKR_FUNCTION_FAILED"
         if not is_about_type or not token.objects.describe().is_cloudhsm:
             raise
@@ -151,6 +164,9 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
             "create one there: hsmctl key generate ED25519",
         )
         raise DeviceError(f"{replica.name} does not accept {kind} keys", why, hint, ckr=error.ckr) from error
+    if kind is KeyKind.EC and error.ckr in _NO_CURVE:
+        why = f"it does not have the key's curve ({error.ckr})"
+        raise DeviceError(f"{replica.name} does not accept the key", why, _CURVES, ckr=error.ckr) from error
     if kind is None or any(facts.offers(name) for name in MAKES[kind]):
         return
     why = f"{explain_missing(facts, MAKES[kind], GENERATES)} ({error.ckr})"
@@ -181,5 +197,5 @@ def missing_attributes_error(replica: Replica, kind: KeyKind, error: DeviceError
     """The error of a token that needs more attributes than class and key type, which PKCS#11 3.1 requires (5.18.4)."""
     why = f"it needs attributes that PKCS#11 does not require, such as CKA_NSS_DB of NSS ({error.ckr})"
     return DeviceError(
-        f"{replica.name} cannot unwrap {kind} keys", why, "use hsmctl key import, or another token", ckr=error.ckr
+        f"{replica.name} cannot unwrap {kind} keys", why, "use hsmctl key copy or hsmctl key import", ckr=error.ckr
     )

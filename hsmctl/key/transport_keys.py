@@ -177,8 +177,9 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     if own and facts.offers(own):
         return replace(mechanism, name=own)
     if mechanism.name == "AES_GCM" and not facts.offers("AES_GCM", "wrap"):
-        fix = "--algorithm aes-kwp"
-        raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", "it supports AES-GCM only for data", fix)
+        why = "it supports AES-GCM only for data" if facts.offers("AES_GCM") else "it has no mechanism AES_GCM"
+        fix = "--algorithm aes-kwp" if any(map(facts.offers, _KEY_WRAPS)) else "hsmctl token show"
+        raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", why, fix)
     return mechanism
 
 

@@ -35,7 +35,7 @@ def key(line: str) -> str:
     """Run `hsmctl key`; the file `out` is removed first. The password is in the lab, or in the file `pin`."""
     if "--out out" in line:
         Path("out").unlink(missing_ok=True)
-    ended = hsmctl(f"key {line}", (ExitCode.OK, ExitCode.USAGE, ExitCode.DEVICE))
+    ended = hsmctl(f"key {line}", (ExitCode.OK, ExitCode.USAGE, ExitCode.CONFLICT, ExitCode.DEVICE))
     if ended.code:
         password = next(path for path in map(Path, ("pin", "lab/secrets/ops_cu")) if path.exists())
         away = password.rename("away")
@@ -177,8 +177,8 @@ def rows(digest: str = "sha256") -> Iterator[Row]:
     yield from ((f"generate ec {curve}", lambda curve=curve: generates("ec", curve)) for curve in CURVES)
     yield from ((f"generate {kind}", lambda kind=kind: generates(kind)) for kind in ("ed25519", "x25519", "ml-dsa"))
     yield "generate, not sensitive", lambda: key("generate rsa --label x --attr sensitive=false")
-    yield "generate, not private", lambda: key("generate ec --label x --attr public.private=false")
-    yield "generate generic that encrypts", lambda: key("generate generic --label x --attr encrypt=true")
+    yield "generate, not private", lambda: key("generate ec --label y --attr public.private=false")
+    yield "generate generic that encrypts", lambda: key("generate generic --label z --attr encrypt=true")
     yield from ((f"import {name}", lambda name=name: imports(name)) for name in FILES)
     yield "import public key", lambda: same(imported_public_key(), "P-384.pub")
     pss = "-pkeyopt rsa_padding_mode:pss"
@@ -230,8 +230,12 @@ def table(title: str, tried: Iterable[Row]) -> dict[str, str]:
         "rsa that wraps": "rsa.pub --label rsa-kek --for kek",
     }
     first = [(f"import {name}", lambda line=line: key(f"import {line}")) for name, line in imported.items()]
-    results = {name: _result(run) for name, run in (*first, *tried)}
-    sys.stdout.write("".join((f"\n{title}\n", *(f"  {name:40} {result}\n" for name, result in results.items()))))
+    sys.stdout.write(f"\n{title}\n")
+    results = {}
+    for name, run in (*first, *tried):
+        results[name] = _result(run)
+        sys.stdout.write(f"  {name:40} {results[name]}\n")
+        sys.stdout.flush()
     return results
 
 

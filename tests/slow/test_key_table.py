@@ -6,12 +6,16 @@
 
 from __future__ import annotations
 
+import os
+import sys
 import tomllib
 from pathlib import Path
 
 import pytest
-from slow.key_table import generates_secret, key, rows, table
+from slow.key_table import certifies, generates_secret, key, rows, same, signs, table
+from slow.scratch_host import on_scratch_host
 from support.forked_runs import data, hsmctl, own_lab, shell
+from support.token.other_tokens import TOKENS, Entry, entry_text, nss
 
 from hsmctl.lab.hsm.softhsm import module_path
 
@@ -27,15 +31,18 @@ REFUSED = {
 }
 
 
-def changes(name: str) -> None:
-    key("generate generic --label old")
-    key("rename old renamed")
-    key("set renamed derive=true")
-    key("rotate renamed --label rotated --disable-old")
-    key("enable renamed")
-    key("mac renamed message")
-    key(f"delete renamed --now test --confirm {name}")
-    assert "renamed" not in key("list -o name")
+def changes(name: str, kind: str = "generic", on: str = "") -> None:
+    for line in (
+        f"generate {kind} --label old --for sign",
+        "rename old renamed",
+        "set renamed derive=true",
+        "rotate renamed --label rotated --disable-old",
+        "enable renamed",
+        "sign renamed message --out out",
+        f"delete renamed --now test --confirm {name}",
+    ):
+        key(f"{line} {on}")
+    assert "renamed" not in key(f"list -o name {on}")
 
 
 @pytest.mark.parametrize("mode", REFUSED)
@@ -68,24 +75,66 @@ def new_softhsm() -> str:
     return f'module = "{module_path()}"\nlabel = "table"\npin = "123456"\n{environment}\n'
 
 
+def encrypts_with_new(kind: str, algorithm: str) -> None:
+    """For tokens that neither import nor wrap keys, so that OpenSSL cannot have the key."""
+    key(f"generate {kind} --label {kind}-inside --for data")
+    key(f"encrypt {kind}-inside message --algorithm {algorithm} --out {kind}.inside")
+    key(f"decrypt {kind}-inside {kind}.inside --algorithm {algorithm} --out out")
+    same("out")
+
+
+def table_of_token(title: str, entry: Entry, kind: str = "generic") -> dict[str, str]:
+    """The table of this token, alone in a context; plans need an account, so they run in the current lab's."""
+    Path("config.toml").write_text(entry_text("t", "tried", entry))
+    with Path("lab/context.toml").open("a") as context:
+        context.write(entry_text("lab", "tried", entry))
+    os.environ["HSMCTL_CONTEXT"] = "t"
+
+    def changes_in_the_lab() -> None:
+        os.environ["HSMCTL_CONTEXT"] = "lab"
+        changes("tried", kind, "--on tried")
+
+    pss = "--algorithm rsa-pss", "-pkeyopt rsa_padding_mode:pss"
+    more = [
+        ("generate aes, encrypt aes-cbc", lambda: encrypts_with_new("aes", "aes-cbc")),
+        ("generate rsa, encrypt rsa-oaep", lambda: encrypts_with_new("rsa", "rsa-oaep --hash sha1")),
+        ("sign rsa-pss with a generated key", lambda: signs("new-rsa", "new-rsa.exported", *pss)),
+        ("certificates with a generated key", lambda: certifies("new-rsa")),
+        ("rename, set, rotate, disable, enable, delete", changes_in_the_lab),
+        ("bench", lambda: key("bench --seconds 50ms --timeout 10m --on tried --confirm tried")),
+        ("token doctor", lambda: hsmctl("token doctor --on tried", (0, 1, 5))),
+    ]
+    results = table(title, [*rows("sha1"), *more])
+    assert not {name: result for name, result in results.items() if result.startswith("FAILED")}
+    return results
+
+
 def test_every_verb_and_key_type_on_a_token(pytestconfig):
     given = pytestconfig.getoption("token") and Path(pytestconfig.getoption("token")).read_text()
-    more = [
-        ("rename, set, rotate, disable, enable, delete", lambda: changes("tried")),
-        ("bench", lambda: key("bench --seconds 50ms --on tried --confirm tried")),
-        ("token doctor", lambda: hsmctl("token doctor --on tried")),
-    ]
-    with own_lab("--empty") as folder:
-        entry = given or new_softhsm()
-        Path("pin").touch(mode=0o600)
-        Path("pin").write_text(tomllib.loads(entry)["pin"])
-        lines = [
-            Path("lab/context.toml").read_text(),
-            "[[context.lab.tokens]]",
-            'name = "tried"',
-            f'password = {{ file = "{folder}/pin" }}',
-        ]
-        lines += [line for line in entry.splitlines() if line.partition("=")[0].strip() != "pin"]
-        Path("lab/context.toml").write_text("\n".join(lines))
-        results = table(tomllib.loads(entry)["module"], [*rows("sha1"), *more])
-    assert not [name for name, result in results.items() if result.startswith("FAILED")]
+    with own_lab("--empty"):
+        entry = tomllib.loads(given or new_softhsm())
+        table_of_token(entry["module"], entry)
+
+
+@pytest.mark.parametrize("vendor", TOKENS)
+def test_every_verb_and_key_type_of_another_vendor(vendor):
+    def run() -> None:
+        with own_lab("--empty") as folder, TOKENS[vendor](folder / "token") as entry:
+            table_of_token(vendor, entry, "ec" if vendor == "tpm2-pkcs11" else "generic")
+
+    (on_scratch_host(run) if vendor == "opencryptoki" else run)()
+
+
+def test_keys_are_copied_from_a_cluster_to_nss_and_back():
+    with own_lab("--hsms 2 --azs 2 --seed-keys 0") as folder, nss(folder / "nss") as entry:
+        with Path("lab/context.toml").open("a") as context:
+            context.write(entry_text("lab", "nss", entry))
+        hsm, cluster = data("hsm list", "[0].hsm_id"), data("cluster list", "[0].cluster_id")[-6:]
+        for kind in ("aes", "generic", "rsa", "ec"):
+            hsmctl(f"key generate {kind} --label moved-{kind} --for sign --extractable")
+        hsmctl(f"key copy --filter moved- --from {hsm} --to nss --confirm nss")
+        sys.stdout.write(hsmctl(f"sync diff {hsm} nss --deep").text)
+        hsmctl(f"key delete --filter moved- --now test --confirm {cluster}")
+        hsmctl(f"sync diff {hsm} nss --deep", (1,))
+        hsmctl(f"key copy --filter moved- --from nss --to {hsm} --confirm {cluster}")
+        sys.stdout.write(hsmctl(f"sync diff {hsm} nss --deep").text)

@@ -1,4 +1,4 @@
-"""Work with single objects in a child process, through p11-kit and behind TLS."""
+"""Work with single objects in a child process, through p11-kit, behind TLS and with NSS."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.token.other_tokens import nss, p11_kit_server
 from support.token.softhsm_token import make_token
-from support.token.token_world import ModuleWorld, NodeWorld, ProxyWorld, World
+from support.token.token_world import ModuleWorld, NodeWorld, OtherWorld, ProxyWorld, World
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.token.rules.key_data import Value
@@ -17,10 +18,14 @@ from hsmctl.token.rules.mechanism import Mechanism
 HMAC = Mechanism(name="SHA256_HMAC")
 
 
-@pytest.fixture(params=[ModuleWorld, ProxyWorld, NodeWorld])
+@pytest.fixture(params=[ModuleWorld, ProxyWorld, NodeWorld, nss, p11_kit_server])
 def world(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     monkeypatch.setenv("SOFTHSM2_CONF", str(make_token(tmp_path / "softhsm")))
     monkeypatch.setenv("PEER_LOGINS", str(tmp_path / "logins"))
+    if request.param in (nss, p11_kit_server):
+        with request.param(tmp_path / "t") as entry:
+            yield OtherWorld(tmp_path, entry)
+        return
     made: World = request.param(tmp_path)
     yield made
     if isinstance(made, NodeWorld):

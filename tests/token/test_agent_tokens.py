@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -12,8 +13,19 @@ from pathlib import Path
 
 import pytest
 from support.net.tls_files import Authority
+from support.token.other_tokens import nss
 from support.token.softhsm_token import PASSWORD, USER, make_token
-from support.token.token_world import LOGIN, NOW, PATIENCE, FixedClock, ModuleWorld, NodeWorld, World, module_replica
+from support.token.token_world import (
+    LOGIN,
+    NOW,
+    PATIENCE,
+    FixedClock,
+    ModuleWorld,
+    NodeWorld,
+    OtherWorld,
+    World,
+    module_replica,
+)
 
 from hsmctl.agent.frame import PROTOCOL
 from hsmctl.base.errors import Denied, DeviceError, Unreachable, UsageError
@@ -21,11 +33,13 @@ from hsmctl.base.secret import Secret
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind, KeySpec, MaterialKind, ObjectClass, ProofKind
+from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Inventory, Replica
 
 SOON = 0.3
 START = 2.5
 """Seconds that an agent has to start on a busy machine; one that is ended earlier gives no warning."""
+RUN_AGENT = "runpy.run_module('hsmctl.agent', run_name='__main__')"
 NONCE = bytes(range(32))
 AES = KeySpec(kind=KeyKind.AES, size="256", label=b"\xff\nodd", key_id=b"")
 
@@ -55,8 +69,10 @@ def kinds(inventory: Inventory) -> dict[ObjectClass, ProofKind]:
     return {key.identity.object_class: key.proof.kind for key in inventory.keys if key.proof}
 
 
-class TokensContract:
-    """Tests for every kind of connection to the agent."""
+class KeysContract:
+    """Tests for every library."""
+
+    user = USER
 
     def test_new_keys_are_listed(self, world: World) -> None:
         with world.open() as token:
@@ -71,7 +87,7 @@ class TokensContract:
         assert pair[0].material.kind is MaterialKind.PUBLIC
         assert pair[1].material is None
         assert set(inventory.keys) == {secret, *pair}
-        assert (inventory.taken_at, inventory.user, inventory.total) == (NOW, USER, None)
+        assert (inventory.taken_at, inventory.user, inventory.total) == (NOW, self.user, None)
 
     def test_keys_are_proved_only_with_permission(self, world: World) -> None:
         with world.open() as token:
@@ -98,6 +114,10 @@ class TokensContract:
     def test_an_empty_token_has_no_keys(self, world: World) -> None:
         with world.open() as token:
             assert token.inventory().keys == ()
+
+
+class TokensContract(KeysContract):
+    """Tests for every kind of connection to the agent."""
 
     def test_a_wrong_pin_is_tried_once(self, world: World) -> None:
         wrong = Login(USER, Secret("wrong"))
@@ -203,6 +223,17 @@ class TestModule(TokensContract):
         ):
             pass
 
+    def test_the_error_output_of_a_library_is_shown_without_the_pin(self, folder: Path) -> None:
+        said = f"ERROR: not registered\nPIN {PASSWORD}\n{PASSWORD.encode().hex(' ')}\n"
+        command = (sys.executable, "-c", f"import os; os.write(2, {said.encode()}); import runpy; {RUN_AGENT}")
+        tokens = Tokens(FixedClock(), folder / "locks", command=command)
+        replica = Replica(name="hsm-1", address="module:/nowhere/p11.so")
+        with pytest.raises(Unreachable) as caught, tokens.open(replica, LOGIN, time.monotonic() + PATIENCE):
+            pass
+
+        assert caught.value.why.endswith("its library says: ERROR: not registered; PIN •••; …")
+        assert "config check" in caught.value.hint
+
     def test_a_missing_token_is_named_in_the_error(self, folder: Path) -> None:
         tokens = Tokens(FixedClock(), folder / "locks")
         with (
@@ -227,6 +258,41 @@ class TestModule(TokensContract):
             tokens.open(Replica(name="hsm-1", address=address), LOGIN, time.monotonic() + PATIENCE),
         ):
             pass
+
+
+class TestNss(KeysContract):
+    """NSS in a child process."""
+
+    user = ""
+
+    @pytest.fixture
+    def world(self, folder: Path) -> Iterator[World]:
+        with nss(folder / "nss") as entry:
+            yield OtherWorld(folder, entry)
+
+    def test_missing_parameters_are_named_in_the_error(self, world: OtherWorld) -> None:
+        world.entry = replace(world.entry, init_parameters="")
+        with pytest.raises(Unreachable, match="probably needs init_parameters"), world.open():
+            pass
+
+    def test_only_what_it_lacks_fails_in_the_probe(self, world: World) -> None:
+        with world.open() as token:
+            facts, tried = token.objects.describe(), token.objects.probe()
+
+        failed = {each.mechanism for each in tried if each.ended != "ok" and facts.offers(each.mechanism)}
+        assert failed <= {"EC_KEY_PAIR_GEN"}, "only for curves that NSS does not have"
+
+    def test_an_unwrapped_ec_key_is_the_same_key(self, world: World) -> None:
+        how, ecdsa = Mechanism(name="AES_KEY_WRAP_KWP"), Mechanism(name="ECDSA")
+        with world.open() as token:
+            (kek,) = token.generate(AES)
+            spec = KeySpec(kind=KeyKind.EC, size="P-256", label=b"ec", key_id=b"\1", extractable=True)
+            public, key = token.generate(spec)
+            point = token.objects.values(public)["ec_point"][-65:]
+            for label in (b"copy", b"copy of the copy"):
+                template = {"class": 3, "key_type": 3, "label": label, "id": label, "sign": True, "extractable": True}
+                key = token.uses.unwrap(kek, token.uses.wrap(kek, key, how).data, how, {**template, "nss_db": point})
+            assert token.uses.verify(public, ecdsa, NONCE, token.uses.use("sign", key, ecdsa, NONCE).data)
 
 
 class TestNode(TokensContract):

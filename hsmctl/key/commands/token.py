@@ -13,6 +13,7 @@ from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View, list_view
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.refusals import check_session_keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.mechanism import MechanismInfo, TokenFacts, Tried
 from hsmctl.token.rules.pkcs11_uri import Uri
@@ -113,6 +114,7 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
 
     def look(replica: Replica, token: Token) -> TokenDoctor:
         facts = token.objects.describe()
+        check_session_keys(facts, f"cannot test {replica.name}")
         return TokenDoctor(name=replica.name, tried=tuple(_tried_row(facts, each) for each in token.objects.probe()))
 
     found = session.connection.token_opener.change(choice.single_token(), choice.seconds, look)

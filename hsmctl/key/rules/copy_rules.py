@@ -77,11 +77,14 @@ def check_direction(
     facts, soft = there.facts, is_software(there.facts) or target.lab
     guarded = not (is_software(here.facts) or source.lab)
     pinned = target.cluster_id is not None or (target.serial and target.serial == facts.serial)
+    same = (here.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
+    if not facts.serial.strip("0 ") and not target.replica.cluster_id:  # NSS and TPMs have no serial number
+        same = same and source.replica.address == target.replica.address
     return (
         Precondition(
             what=f"from {_description(source, here.facts)} to {_description(target, facts)}",
-            holds=(here.facts.serial, source.replica.cluster_id) != (facts.serial, target.replica.cluster_id),
-            why="" if here.facts.serial != facts.serial else "both names mean the same token",
+            holds=not same,
+            why="both names mean the same token" if same else "",
             fix="name two different tokens",
         ),
         Precondition(

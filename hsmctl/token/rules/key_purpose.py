@@ -7,7 +7,6 @@ part 1, 5.2: one use for a key). To combine uses, name each attribute.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from difflib import get_close_matches
 from enum import StrEnum
 
 from hsmctl.base.errors import UsageError
@@ -166,6 +165,8 @@ def parse_attributes(words: Iterable[str]) -> dict[str, bool]:
             raise UsageError(f"--attr {word}", "the value must be true or false", f"--attr {name}=true")
         attribute = name.removeprefix("cka_").replace("-", "_").rpartition(".")[2]
         if attribute not in _SETTABLE:
+            from difflib import get_close_matches
+
             near = get_close_matches(attribute, _SETTABLE, 1)
             why = "only an admin can set it" if attribute == "trusted" else "this attribute cannot be set"
             raise UsageError(

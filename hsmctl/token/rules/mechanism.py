@@ -81,6 +81,11 @@ class TokenFacts:
         """Whether this is SoftHSM, also behind a proxy."""
         return "softhsm" in f"{self.manufacturer} {self.library}".lower()
 
+    @property
+    def is_nss(self) -> bool:
+        """Whether this is NSS's software token."""
+        return self.model.startswith("NSS ")
+
     def offers(self, name: str, use: str = "") -> bool:
         """Whether the token lists a mechanism, for this use if one is given."""
         return any(each.name == name and (not use or use in each.uses) for each in self.mechanisms)

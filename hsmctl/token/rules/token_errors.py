@@ -46,7 +46,7 @@ _LINES, _LONGEST_LINE = 3, 200
 """How much of a library's error output an error shows."""
 _DIAGNOSIS = {
     Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
-    Library.OTHER: "-vv shows all that the library prints; hsmctl token doctor tests its mechanisms",
+    Library.OTHER: "-vv shows all that the library prints; hsmctl token show lists its mechanisms",
 }
 
 
@@ -76,6 +76,8 @@ def token_error(replica: Replica, user: str, ckr: str, what: str, said: Sequence
     known = explain(ckr)
     name = known.name if known else ckr
     hint = _next_step(replica, name, known.next_step if known else "hsmctl token doctor")
+    if said and library_of(replica) is Library.OTHER:
+        hint = _DIAGNOSIS[Library.OTHER]
     return DeviceError(f"{replica.name} refused", f"{what}: {name}{words}", hint, ckr=name)
 
 

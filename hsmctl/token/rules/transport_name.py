@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from hsmctl.token.rules.mechanism import TokenFacts
 
-_SOFTWARE = frozenset({"soft", "nss", "kryoptic"})
-"""Words that identify openCryptoki's soft token (model Soft), NSS and Kryoptic."""
+_SOFTWARE = frozenset({"soft", "softtok", "sw", "nss", "kryoptic"})
+"""Words that identify openCryptoki's soft token (model Soft or SoftTok), swtpm (model SW TPM), NSS and Kryoptic."""
 PREFIX = b"hsmctl-transport-"
 """The prefix of transport keys' labels."""
 

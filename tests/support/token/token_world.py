@@ -11,16 +11,21 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from support.net.tls_files import Authority
+from support.token.other_tokens import PIN, Entry
 from support.token.softhsm_token import LABEL, MODULE, PASSWORD, USER
 
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
+from hsmctl.token.replicas import token_replicas
 from hsmctl.token.rules.replica import Replica
 
 PEER = str(Path(__file__).parent / "agent_peer.py")
 NOW = datetime(2026, 1, 2, tzinfo=UTC)
 LOGIN = Login(USER, Secret(PASSWORD))
+OTHER = Login("", Secret(PIN))
 PATIENCE = 30.0
 
 
@@ -71,6 +76,18 @@ class ProxyWorld(World):
     def open(self, mode: str = "", login: Login = LOGIN, seconds: float = PATIENCE) -> AbstractContextManager[Token]:
         (proxy,) = Path("/usr/lib").glob("*/p11-kit-proxy.so")
         replica = module_replica(module=str(proxy))
+        return Tokens(FixedClock(), self.folder / "locks").open(replica, login, time.monotonic() + seconds)
+
+
+class OtherWorld(World):
+    """A token of another vendor, from its entry in a context."""
+
+    def __init__(self, folder: Path, entry: Entry) -> None:
+        super().__init__(folder)
+        self.entry = TokenEntry(name="other", **entry)
+
+    def open(self, mode: str = "", login: Login = OTHER, seconds: float = PATIENCE) -> AbstractContextManager[Token]:
+        (replica,) = token_replicas(Context(name="t", tokens=(self.entry,)))
         return Tokens(FixedClock(), self.folder / "locks").open(replica, login, time.monotonic() + seconds)
 
 
