@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from hsmctl.agent.ckr import numbers
+from hsmctl.agent.ckr import FUNCTIONS
 
 WORD = ctypes.c_ulong
 UNAVAILABLE = WORD(-1).value
@@ -21,14 +21,6 @@ YES, NO = b"\1", b"\0"
 Template = Mapping[int, bytes]
 """Values by CKA_*."""
 
-_PLACES = numbers("""
-    C_Initialize 01 C_GetInfo 03 C_GetTokenInfo 07 C_GetMechanismList 08 C_GetMechanismInfo 09 C_OpenSession 0D
-    C_CloseSession 0E C_CreateObject 15 C_CopyObject 16 C_DestroyObject 17 C_GetAttributeValue 19
-    C_SetAttributeValue 1A C_FindObjectsInit 1B C_FindObjects 1C C_FindObjectsFinal 1D C_EncryptInit 1E C_Encrypt 1F
-    C_DecryptInit 22 C_Decrypt 23 C_SignInit 2B C_Sign 2C C_SignUpdate 2D C_SignFinal 2E C_VerifyInit 31 C_Verify 32
-    C_VerifyUpdate 33 C_VerifyFinal 34 C_GenerateKey 3B C_GenerateKeyPair 3C C_WrapKey 3D C_UnwrapKey 3E C_DeriveKey 3F
-""")
-"""Places in CK_FUNCTION_LIST."""
 _ROOM = 8192
 
 
@@ -163,7 +155,7 @@ class SoftHsm:
 
     def __init__(self, table: Any) -> None:  # noqa: ANN401 - a pointer of ctypes
         self._table = table
-        self._addresses = {name: table[place] for name, place in _PLACES.items()}
+        self._addresses = {name: table[place] for name, place in FUNCTIONS.items()}
         self._untyped = {name: ctypes.CFUNCTYPE(WORD)(address) for name, address in self._addresses.items()}
         self._replacements: list[object] = []
 
@@ -175,7 +167,7 @@ class SoftHsm:
         """Put a function into the list that every caller in this process reads."""
         replacement = ctypes.CFUNCTYPE(WORD, *[WORD] * arity)(function)
         self._replacements.append(replacement)
-        self._table[_PLACES[name]] = ctypes.cast(replacement, ctypes.c_void_p)
+        self._table[FUNCTIONS[name]] = ctypes.cast(replacement, ctypes.c_void_p)
 
     def call(self, name: str, *arguments: object) -> None:
         """Call a function; a template stands for its address and its length. Raises Failed."""
