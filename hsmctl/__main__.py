@@ -33,6 +33,7 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Characters that the terminal's encoding lacks are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
+    gc.set_threshold(50_000)  # with the default of 700, collections take a tenth of the time of a long list
     try:
         from hsmctl.app.root import run
 

@@ -10,11 +10,9 @@ import ctypes
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
-from itertools import cycle, islice, pairwise
-from operator import call
 from typing import Any, NamedTuple
 
-from hsmctl.agent.ckr import FUNCTIONS, WORD, Refused, ckr_name
+from hsmctl.agent.ckr import WORD, Refused, ckr_name
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_create import CURVES, ED25519
 from hsmctl.agent.operations_mechanism import prepare_mechanism
@@ -23,7 +21,6 @@ from hsmctl.agent.operations_token import bytes_argument
 _ROOM = 8192
 _SAMPLES = 20_000
 """Maximum number of latencies kept; operations beyond it are still counted."""
-_BATCH_SECONDS = 0.001
 _LONGEST, _MOST_THREADS = 60.0, 64
 _PAIRS = {"sign": ("C_SignInit", "C_Sign"), "encrypt": ("C_EncryptInit", "C_Encrypt")}
 _NO, _YES = b"\0", b"\1"
@@ -131,8 +128,10 @@ class _Work(NamedTuple):
     """One operation with all of its arguments converted for ctypes in advance."""
 
     how: str
-    calls: tuple[Callable[[], int], Callable[[], int]]
-    """The call that begins it, and the one that does it."""
+    begin: Callable[..., int]
+    beginning: tuple[object, ...]
+    do: Callable[..., int]
+    doing: tuple[object, ...]
     length: ctypes.c_ulong
     """The buffer size before a call, the result's length after it."""
     kept: tuple[object, ...]
@@ -141,17 +140,14 @@ class _Work(NamedTuple):
 
 def _prepare_work(module: Module, session: int, key: int, how: str, args: Mapping[str, Any], data: bytes) -> _Work:
     ready = prepare_mechanism(args.get("mechanism") or {})
-    # A single thread keeps the interpreter's lock during its calls, which is cheaper.
-    function = (ctypes.PYFUNCTYPE if (args.get("threads") or 1) == 1 else ctypes.CFUNCTYPE)(WORD)
-    begin: Callable[..., int]
-    begin, do = (function(module.table[FUNCTIONS[name]]) for name in _PAIRS[how])
+    begin, do = (module.functions[name] for name in _PAIRS[how])
     output, length = ctypes.create_string_buffer(_ROOM), WORD(_ROOM)
     mechanism = ready.packed()
     if ready.written is not None:
         begin = partial(_with_zero_iv, begin, ready.written)
     beginning = (_word(session), ctypes.byref(mechanism), _word(key))
     doing = (_word(session), data, _word(len(data)), ctypes.byref(output), ctypes.byref(length))
-    return _Work(how, (partial(begin, *beginning), partial(do, *doing)), length, (ready, mechanism))
+    return _Work(how, begin, beginning, do, doing, length, (ready, mechanism))
 
 
 def _with_zero_iv(begin: Callable[..., int], iv: ctypes.Array[ctypes.c_char], *arguments: object) -> int:
@@ -179,29 +175,28 @@ def _measure(works: list[_Work], seconds: float) -> dict[str, object]:
         with ThreadPoolExecutor(len(works)) as pool:
             told = list(pool.map(lambda work: _repeat(work, began + seconds, samples), works))
     spent = time.monotonic() - began
-    latencies = sorted(round(after - before, 7) for _, times in told for before, after in pairwise(times))
+    latencies = sorted(round(each, 7) for _, kept in told for each in kept)
     return {"count": sum(count for count, _ in told), "began": began, "seconds": spent, "latencies": latencies}
 
 
 def _repeat(work: _Work, end: float, samples: int) -> tuple[int, list[float]]:
-    """Repeat the operation until `end`, at least once; return the count, the start and `samples` ends.
+    """Repeat the operation until `end`, at least once; return the count and the first `samples` latencies.
 
-    After a signature, Python's code is no longer in the processor's caches, so every step of it costs measurable time.
-    Fast operations are therefore run and timed a millisecond at a time by iterators, without the interpreter's loop.
+    Both calls are written out here: after a signature, Python's code is no longer in the processor's caches, so every
+    additional step in this loop costs measurable time.
     """
-    how, calls, length, _ = work
-    results, times, count, batch = map(call, cycle((*calls, time.monotonic))), [time.monotonic()], 0, 1
-    now = times[0]
+    how, begin, beginning, do, doing, length, _ = work
+    clock, latencies, count, room = time.monotonic, [], 0, _ROOM
+    now = clock()
     while True:
-        length.value, before = _ROOM, now
-        returned: list[Any] = list(islice(results, 3 * batch))
-        ends, now = returned[2::3], returned[-1]
-        del returned[2::3]
-        if any(returned):
-            raise Refused(ckr_name(next(filter(None, returned))), f"{how} failed")
+        length.value = room
+        value = begin(*beginning) or do(*doing)
+        if value:
+            raise Refused(ckr_name(value), f"{how} failed")
+        after = clock()
         if count < samples:
-            times += ends
-        count += batch
+            latencies.append(after - now)
+        now = after
+        count += 1
         if now >= end:
-            return count, times[: samples + 1]
-        batch = max(1, int(batch * _BATCH_SECONDS / max(now - before, 1e-6)))
+            return count, latencies

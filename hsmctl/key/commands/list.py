@@ -17,7 +17,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.commands.key_table import (
     COLUMNS,
     KeyRow,
@@ -169,6 +168,8 @@ def _sharing(
     choice: TokenChoice, replica: Replica, keys: Sequence[Key], rows: Sequence[KeyRow]
 ) -> tuple[dict[str, KeySharing] | None, str | None]:
     """The sharing of keys by the URIs of their rows, or why it is unknown."""
+    from hsmctl.key.cluster_keys import ClusterKeys  # it loads the rules of lint, which a plain list does not need
+
     try:
         reports = choice.session.connection.use(ClusterKeys).reports(replica, keys, choice.seconds)
     except HsmctlError as error:
