@@ -14,7 +14,6 @@ from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import Session, named
-from hsmctl.key.cluster_keys import QUORUM_REFUSALS, ClusterKeys
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -44,6 +43,8 @@ class TokenChoice:
         """Parse the name of a key; a key-reference is looked up with cloudhsm-cli."""
         name = KeyName.parse(text)
         if name.reference:
+            from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
+
             name = self.session.connection.use(ClusterKeys).resolved(self.replicas(), name, self.seconds)
         self.names.append(name)
         return name
@@ -54,6 +55,8 @@ class TokenChoice:
         try:
             yield
         except DeviceError as error:
+            from hsmctl.key.cluster_keys import QUORUM_REFUSALS, ClusterKeys
+
             keys = self.session.connection.use(ClusterKeys)
             for name in self.names if error.ckr in QUORUM_REFUSALS else ():
                 keys.explain_quorum(self.replicas(name.uri), name, error, self.seconds)
