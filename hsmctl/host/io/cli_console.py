@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
 SECONDS = 150.0
 """The time limit for one command. The key availability check alone takes up to 87 s (measured)."""
+_NOT_LOGGED_IN = "You must be logged in"
 
 
 class CliConsoles:
@@ -136,7 +137,16 @@ class CliConsole:
         with self._conversation() as conversation:
             session = CliSession(conversation, self._files, login.user)
             self._log_in(session, login, self.host, role, factor)
-            yield session
+            try:
+                yield session
+            except HsmctlError as error:
+                if _NOT_LOGGED_IN not in str(error):
+                    raise
+                # A login succeeds if the first HSM accepts it. Another has refused it, and would lock the user.
+                replica = Replica(name=self.host, cluster_id=self._cluster_id)
+                with self._gate(replica, login, self._clock.monotonic() + SECONDS):
+                    why = "an HSM did not accept the login; it may have another password"
+                    raise PinRefused(f"user {login.user}", why, f"hsmctl user change-password {login.user}") from error
 
     def join(self, session: CliSession, login: Login, role: Role) -> None:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
