@@ -15,8 +15,7 @@ from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.known_problems import recall, remember
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.known_problems import CLIENT, LOGIN, RECENT, of_client, seen_in, stored_finding
-from hsmctl.sync.rules.known_problems import is_stored as is_itemized
+from hsmctl.sync.rules.known_problems import CLIENT, LOGIN, RECENT, is_itemized, of_client, seen_in, stored_finding
 
 EVERYTHING = (CLIENT, USERS, POLICIES, KEYS, LOGIN)
 _REPAIRS = {

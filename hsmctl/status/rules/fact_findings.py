@@ -21,7 +21,7 @@ from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterE
 from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity as Coverage
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.known_problems import RECENT, is_stored, seen_in, stored_finding
+from hsmctl.sync.rules.known_problems import RECENT, is_itemized, seen_in, stored_finding
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)
@@ -328,7 +328,7 @@ def of_last_check(facts: Facts, last: LastCheck | None) -> Iterator[StatusFindin
     says, brief, fix = f"last sync check: {last.says}", last.verdict, ""
     if last.well:
         severity = StatusSeverity.OK
-    elif isinstance(facts.known_problems, Ok) and is_stored(last.at, facts.known_problems.value):
+    elif isinstance(facts.known_problems, Ok) and is_itemized(last.at, facts.known_problems.value):
         severity, brief, says = (
             StatusSeverity.OK,
             "checked",

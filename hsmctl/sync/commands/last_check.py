@@ -6,7 +6,7 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
 from hsmctl.sync.known_problems import remember
-from hsmctl.sync.rules.known_problems import RECENT, Seen, is_stored
+from hsmctl.sync.rules.known_problems import RECENT, Seen, is_itemized
 
 _NAMED = 3
 
@@ -22,7 +22,7 @@ def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
     last = "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies"
     if checks:
         last = f"last sync check {age(now, checks[-1].at)} ago"
-        last += "" if is_stored(checks[-1].at, problems) else f": {checks[-1].says}"
+        last += "" if is_itemized(checks[-1].at, problems) else f": {checks[-1].says}"
     others = [each for each in problems if each.says and each.subject not in seen and now - each.at <= RECENT]
     return "; ".join(
         [last, *(f"found {age(now, each.at)} ago: {each.says}" for each in others[:_NAMED] if each.says not in last)]

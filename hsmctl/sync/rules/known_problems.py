@@ -89,7 +89,7 @@ def subject_of(finding: CoverageFinding) -> str:
     return KEYS if finding.source is EvidenceLevel.LOGIN else ""
 
 
-def is_stored(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
+def is_itemized(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
     """Whether the problems of a check were stored one by one. Then those count, and not its verdict."""
     return any(each.subject == CHECK and each.at >= checked_at for each in known)
 
