@@ -1,4 +1,4 @@
-"""The rules about the AWS account, its logs and alarms, in the form of `cluster_catalogue`."""
+"""The rules about the account's logs and alarms, in the form of `cluster_catalogue`."""
 
 from __future__ import annotations
 
@@ -6,89 +6,7 @@ from hsmctl.base.findings import Severity
 from hsmctl.posture.rules.rule import rule
 
 _CRITICAL, _HIGH, _MEDIUM, _LOW = Severity
-_IAM = (
-    rule(
-        "IA-01",
-        _CRITICAL,
-        "the account's root user has MFA and no access keys",
-        "anyone with its password or key can delete every cluster and backup",
-        "sign in as root: IAM, Security credentials",
-        "CIS AWS 2.3 and 2.4 (v6.0); AWS FSBP IAM.4, IAM.9",
-    ),
-    rule(
-        "IA-02",
-        _HIGH,
-        "every user with a console password has MFA",
-        "a stolen password is enough to act in the account",
-        "aws iam enable-mfa-device --user-name NAME",
-        "CIS AWS 2.9 (v6.0); AWS FSBP IAM.5",
-    ),
-    rule(
-        "IA-03",
-        _MEDIUM,
-        "access keys are not older than 90 days",
-        "old keys remain in files and backups; roles need none",
-        "use a role or IAM Identity Center, then: aws iam delete-access-key",
-        "CIS AWS 2.13 (v6.0); AWS FSBP IAM.3",
-    ),
-    rule(
-        "IA-04",
-        _HIGH,
-        "nobody can delete clusters, HSMs or backups without a condition such as MFA",
-        "one stolen session is enough to destroy the keys and their backups",
-        "hsmctl iam policy break-glass prints the rights for a role that people assume with MFA",
-        "NIST SP 800-53 AC-3, AC-6; CIS AWS 2.15 (v6.0)",
-    ),
-    rule(
-        "IA-05",
-        _MEDIUM,
-        "nobody can open the HSMs' ports without a condition such as MFA",
-        "one rule in the security group exposes the HSMs",
-        "limit ec2:AuthorizeSecurityGroupIngress to a role that people assume with MFA",
-        "NIST SP 800-53 AC-6, SC-7",
-    ),
-    rule(
-        "IA-06",
-        _MEDIUM,
-        "nobody can read all secrets of the account without a condition such as MFA",
-        "passwords of crypto users are often stored there",
-        "limit secretsmanager:GetSecretValue to the secrets that a role needs",
-        "NIST SP 800-53 AC-6; AWS FSBP IAM.21",
-    ),
-    rule(
-        "IA-07",
-        _MEDIUM,
-        "client hosts in AWS use a role",
-        "they need access keys in files to read the cluster's addresses",
-        "aws ec2 associate-iam-instance-profile --instance-id ID --iam-instance-profile Name=NAME",
-        "NIST SP 800-53 IA-5; AWS FSBP IAM.3",
-    ),
-    rule(
-        "IA-08",
-        _HIGH,
-        "nobody can initialize or modify clusters, or share backups, without a condition such as MFA",
-        "one stolen session is enough to shorten the retention or give a backup away",
-        "limit these actions to a role that people assume with MFA",
-        "NIST SP 800-53 AC-3, CM-5",
-    ),
-    rule(
-        "IA-09",
-        _MEDIUM,
-        "nobody can delete both HSMs and logs without a condition such as MFA",
-        "the record of a deletion can be deleted too",
-        "give these rights to different roles",
-        "NIST SP 800-53 AC-5",
-    ),
-    rule(
-        "IA-10",
-        _MEDIUM,
-        "CloudHSM is used through roles, not with access keys of users",
-        "an access key works from anywhere until it is deleted",
-        "use a role or IAM Identity Center, then: aws iam delete-access-key",
-        "NIST SP 800-53 IA-5",
-    ),
-)
-_LOGS = (
+ACCOUNT_RULES = (
     rule(
         "LG-01",
         _CRITICAL,
@@ -177,5 +95,3 @@ _LOGS = (
         "AWS FSBP CloudTrail.2",
     ),
 )
-
-ACCOUNT_RULES = (*_IAM, *_LOGS)

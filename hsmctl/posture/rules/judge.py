@@ -10,18 +10,19 @@ from typing import Any
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import Severity
 from hsmctl.base.waiver import Waiver
-from hsmctl.posture.rules import account_rules, backup_rules, cluster_rules, log_rules, network_rules, user_rules
+from hsmctl.posture.rules import backup_rules, cluster_rules, iam_rules, log_rules, network_rules, user_rules
 from hsmctl.posture.rules.access_catalogue import ACCESS_RULES
 from hsmctl.posture.rules.account_catalogue import ACCOUNT_RULES
 from hsmctl.posture.rules.cluster_catalogue import CLUSTER_RULES
 from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
+from hsmctl.posture.rules.iam_catalogue import IAM_RULES
 from hsmctl.posture.rules.key_rules import KEY_RULES, of_keys
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, kept, not_applicable, unknown, waived
 from hsmctl.posture.rules.rule import PostureRule
 from hsmctl.status.rules.finding import StatusTopic
 
 EVERY_RULE: Mapping[str, PostureRule] = {
-    **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCESS_RULES, *ACCOUNT_RULES)},
+    **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCESS_RULES, *IAM_RULES, *ACCOUNT_RULES)},
     **KEY_RULES,
 }
 
@@ -108,18 +109,16 @@ _CLUSTER: Mapping[str, _Check] = {
     "LG-09": _Check("audit_entries", log_rules.audit_events),
 }
 _ACCOUNT: Mapping[str, _Check] = {
-    "IA-01": _Check("root", account_rules.root_user),
-    "IA-02": _Check("users", account_rules.console_mfa),
-    "IA-03": _Check("users", account_rules.key_age),
-    "IA-04": _Check(
-        "principals", account_rules.nobody_may(account_rules.DESTRUCTIVE, "destroy clusters, HSMs or backups")
-    ),
-    "IA-05": _Check("principals", account_rules.nobody_may(account_rules.OPENING, "open the HSMs' ports")),
-    "IA-06": _Check("principals", account_rules.nobody_may(account_rules.SECRETS, "read every secret", to_all=True)),
-    "IA-07": _Check("host_roles", account_rules.host_roles),
-    "IA-08": _Check("principals", account_rules.nobody_may(account_rules.CHANGING, "change clusters or share backups")),
-    "IA-09": _Check("principals", account_rules.separate_duties),
-    "IA-10": _Check("users", account_rules.roles_instead_of_keys, also=("principals",)),
+    "IA-01": _Check("root", iam_rules.root_user),
+    "IA-02": _Check("users", iam_rules.console_mfa),
+    "IA-03": _Check("users", iam_rules.key_age),
+    "IA-04": _Check("principals", iam_rules.nobody_may(iam_rules.DESTRUCTIVE, "destroy clusters, HSMs or backups")),
+    "IA-05": _Check("principals", iam_rules.nobody_may(iam_rules.OPENING, "open the HSMs' ports")),
+    "IA-06": _Check("principals", iam_rules.nobody_may(iam_rules.SECRETS, "read every secret", to_all=True)),
+    "IA-07": _Check("host_roles", iam_rules.host_roles),
+    "IA-08": _Check("principals", iam_rules.nobody_may(iam_rules.CHANGING, "change clusters or share backups")),
+    "IA-09": _Check("principals", iam_rules.separate_duties),
+    "IA-10": _Check("users", iam_rules.roles_instead_of_keys, also=("principals",)),
     "LG-01": _Check("trails", log_rules.recording),
     "LG-02": _Check("trails", log_rules.validated),
     "LG-03": _Check("trails", log_rules.trail_kept),
