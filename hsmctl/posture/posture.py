@@ -136,7 +136,12 @@ class PostureChecks(Service):
             for one in statuses
         )
         about_account = AccountFacts(
-            account=account, region=self.account.region, at=now, hosts=self._instances, **_known(AccountFacts, shared)
+            account=account,
+            region=self.account.region,
+            at=now,
+            clusters=tuple(one.cluster for one in statuses),
+            hosts=self._instances,
+            **_known(AccountFacts, shared),
         )
         return about_account, about_clusters
 

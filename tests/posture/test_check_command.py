@@ -14,7 +14,7 @@ from support.world import CLUSTER, World, lab_context
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.posture.posture import PostureChecks
-from hsmctl.posture.rules.account import PolicyStatement
+from hsmctl.posture.rules.identity import PolicyStatement
 
 QUICK = ("IA-01", "IA-02", "IA-04", "BK-02", "LG-01", "LG-05")
 

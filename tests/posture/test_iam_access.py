@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hsmctl.posture.rules.account import PolicyStatement, Principal
 from hsmctl.posture.rules.iam_access import Access, access
+from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 DELETE = "cloudhsm:DeleteCluster"
 

@@ -12,7 +12,7 @@ from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.posture.rules.account import PolicyStatement
+from hsmctl.posture.rules.identity import PolicyStatement
 from hsmctl.posture.rules.judge import EVERY_RULE
 
 HOSTILE = "<script>alert(1)</script>"

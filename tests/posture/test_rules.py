@@ -23,17 +23,9 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions
 from hsmctl.key.rules.lint import judge as lint
 from hsmctl.net.rules.exposure import AccessFound, AccessSource, AccessSourceKind, Exposure
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
-from hsmctl.posture.rules.account import (
-    AuditLogGroup,
-    IamUser,
-    MetricAlarm,
-    PolicyStatement,
-    Principal,
-    RootUser,
-    SubnetSettings,
-    Trail,
-)
+from hsmctl.posture.rules.account import AuditLogGroup, MetricAlarm, SubnetSettings, Trail
 from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
+from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, judge_account, judge_cluster
 from hsmctl.posture.rules.key_rules import KEY_RULES
 from hsmctl.posture.rules.observation import PostureOutcome

@@ -11,7 +11,7 @@ from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.posture.rules.account import PolicyStatement
+from hsmctl.posture.rules.identity import PolicyStatement
 
 EVERYTHING = (PolicyStatement(allows=True, actions=("*",)),)
 

@@ -14,7 +14,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.aws.partition import iam_region
 from hsmctl.base.errors import Unreachable
 from hsmctl.connection import Connection, Service
-from hsmctl.posture.rules.account import IamUser, PolicyStatement, Principal, RootUser
+from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 _OF_SERVICES = "/aws-service-role/"

@@ -15,16 +15,8 @@ from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.net.rules.exposure import Exposure
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.posture.rules.account import (
-    AuditLogGroup,
-    EventWatch,
-    IamUser,
-    MetricAlarm,
-    Principal,
-    RootUser,
-    SubnetSettings,
-    Trail,
-)
+from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, SubnetSettings, Trail
+from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -97,6 +89,8 @@ class AccountFacts:
     account: str
     region: str
     at: datetime
+    clusters: Sequence[Cluster] = ()
+    """Those that are checked."""
     hosts: Mapping[str, str] = field(default_factory=dict)
     """The names of client hosts by the ids of their instances."""
     root: Outcome[RootUser] = _NOT_ASKED

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from fnmatch import fnmatchcase
 
-from hsmctl.posture.rules.account import PolicyStatement, Principal
+from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 _EVERY_NAME = re.compile(r"([\w*]+[:/])?\*")
 """The end of an ARN that covers all resources of a kind, such as secret:*."""

@@ -9,9 +9,9 @@ from datetime import timedelta
 
 from hsmctl.base.evidence import Failed
 from hsmctl.base.text_format import counted, shell_word
-from hsmctl.posture.rules.account import IamUser, Principal, RootUser
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_access import Access, access
+from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 
 DESTRUCTIVE = ("cloudhsm:DeleteBackup", "cloudhsm:DeleteCluster", "cloudhsm:DeleteHsm")
@@ -136,3 +136,9 @@ def roles_instead_of_keys(users: Sequence[IamUser], facts: AccountFacts) -> Iter
 
 def _unguarded(principal: Principal, actions: Sequence[str], *, to_all: bool = False) -> list[str]:
     return [action for action in actions if access(principal, action, to_all=to_all) is Access.YES]
+
+
+destroying = nobody_may(DESTRUCTIVE, "destroy clusters, HSMs or backups")
+opening = nobody_may(OPENING, "open the HSMs' ports")
+reading_secrets = nobody_may(SECRETS, "read every secret", to_all=True)
+changing = nobody_may(CHANGING, "change clusters or share backups")

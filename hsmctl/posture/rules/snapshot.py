@@ -15,10 +15,11 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.net.rules.security_group import Permission
-from hsmctl.posture.rules.account import MetricAlarm, Principal, Trail
+from hsmctl.posture.rules.account import MetricAlarm, Trail
 from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.iam_access import Access, access
 from hsmctl.posture.rules.iam_rules import CHANGING, DESTRUCTIVE, OPENING, SECRETS
+from hsmctl.posture.rules.identity import Principal
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 

@@ -9,17 +9,8 @@ from datetime import timedelta
 from support.sample_cluster import CLUSTER, HSMS, NOW
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.posture.rules.account import (
-    AuditLogGroup,
-    EventWatch,
-    IamUser,
-    MetricAlarm,
-    PolicyStatement,
-    Principal,
-    RootUser,
-    SubnetSettings,
-    Trail,
-)
+from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, SubnetSettings, Trail
+from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
 from hsmctl.posture.rules.log_rules import DELETIONS
 
 
