@@ -15,26 +15,40 @@ from hsmctl.app.plans import playbook_of, read_ahead, with_warnings
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
-from hsmctl.cli.verb import SHARED, write_examples, write_shared_options
+from hsmctl.cli.verb import HELP_ALL, SHARED, shows_everything, write_examples, write_folded, write_shared_options
+
+DAILY: Mapping[str, str] = {
+    "ui": "Open the terminal UI.",
+    "status": "Show the health of all clusters, worst first.",
+    "sync check": "Check that all HSMs hold the same keys.",
+    "net explain": "Show which clients reach the HSMs, and what blocks the rest.",
+    "cluster up": "Create a cluster that is ready for applications.",
+    "hsm add": "Add HSMs to a cluster.",
+    "key list": "List keys.",
+    "key generate": "Create a key.",
+    "user list": "List the users of a cluster.",
+    "lab up": "Start an emulated CloudHSM, to try hsmctl without AWS.",
+}
+"""The commands that help lists first."""
 
 _SECTIONS: Mapping[str, Mapping[str, str]] = {
     "Health": {
-        "status": "Show the health of clusters, worst first.",
-        "sync": "Check that all HSMs hold the same keys.",
-        "net": "Find out whether clients can reach the HSMs, and why not.",
-        "posture": "Check clusters and their AWS account as an auditor does.",
+        "status": "Show the health of all clusters, worst first.",
+        "sync": "Compare keys, users and policies across HSMs, and repair them.",
+        "net": "Check whether clients can reach the HSMs, and who else can.",
+        "posture": "Audit the security of clusters and their AWS account.",
         "timeline": "Show the events of a cluster.",
         "metrics": "Export metrics to Prometheus.",
-        "explain": "Explain an error of an HSM or its client.",
+        "explain": "Explain a PKCS#11 or cloudhsm-cli error.",
     },
     "Clusters": {
         "cluster": "List, create, initialize and change clusters.",
         "hsm": "List, add, replace and remove HSMs.",
-        "backup": "Manage backups.",
-        "recovery": "Find out whether keys come back after a disaster.",
-        "operation": "List, resume and abandon changes that were started.",
+        "backup": "List, copy, share and test backups.",
+        "recovery": "Check disaster recovery: restore tests and failover.",
+        "operation": "List, resume and abandon interrupted changes.",
         "team": "Share locks, holds and operations through S3.",
-        "journal": "Verify the record of all changes.",
+        "journal": "Verify the journal, the audit trail of all changes.",
     },
     "Keys": {
         "key": "Manage, use, copy and check keys.",
@@ -47,21 +61,23 @@ _SECTIONS: Mapping[str, Mapping[str, str]] = {
         "quorum": "Manage quorum approval by several admins.",
         "mtls": "Manage mutual TLS between clients and HSMs.",
         "client": "Configure and check client hosts.",
-        "login": "Show and reset refused PINs.",
+        "login": "Show and clear hsmctl's failed-login guard.",
         "iam": "Print IAM policies.",
     },
     "This machine": {
         "ui": "Open the terminal UI.",
         "lab": "Run an emulated CloudHSM on this machine.",
         "config": "Show, check and create the configuration file.",
-        "doctor": "Check the installation on this machine.",
+        "doctor": "Check the installation, and what hsmctl assumes about AWS.",
         "help": "Show the manual, the help of a command or a JSON schema.",
-        "completion": "Print the completion script of a shell.",
+        "completion": "Print a shell completion script.",
         "version": "Print the version.",
     },
 }
 NOUNS: Mapping[str, str] = {noun: says for nouns in _SECTIONS.values() for noun, says in nouns.items()}
 """Each noun is a module of this package with an attribute `noun`; this text is shown without importing it."""
+_RARE = ("team", "journal", "token", "quorum", "mtls", "login", "iam", "completion", "version")
+"""The nouns that only --help-all describes."""
 
 MODULES: Mapping[str, str] = {
     "status": "hsmctl.status.commands.status",
@@ -104,7 +120,7 @@ Exit codes: 0 OK; 1 the check found a problem; 2 usage error; 3 unknown, for exa
 5 not found, exists already or wrong state; 6 partly done; 7 refused by the HSM; 70 bug in hsmctl; 130 interrupted.
 With -o nagios: 0 OK, 1 warning, 2 critical, 3 unknown.
 
-"hsmctl help" lists the pages of the manual."""
+"hsmctl NOUN --help" lists the verbs of a noun. "hsmctl help" lists the pages of the manual."""
 
 
 class Root(click.Group):
@@ -121,17 +137,20 @@ class Root(click.Group):
         command: click.Command = import_module(MODULES[cmd_name]).noun
         return command
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
-        """Write the nouns with their descriptions."""
-        width = max(map(len, NOUNS))
-        for title, nouns in _SECTIONS.items():
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the daily commands, then the other nouns."""
+        everything, width = shows_everything(ctx), max(map(len, DAILY))
+        folded = () if everything else _RARE
+        for title, lines in {"Daily commands": DAILY, **_SECTIONS}.items():
+            left_out = () if everything or lines is DAILY else (*DAILY, *folded)
             with formatter.section(title):
-                formatter.write_dl([(noun.ljust(width), says) for noun, says in nouns.items()])
+                formatter.write_dl([(name.ljust(width), says) for name, says in lines.items() if name not in left_out])
+        write_folded(formatter, "More commands", folded)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the nouns, then the options."""
         self.format_commands(ctx, formatter)
-        write_shared_options(ctx, formatter)
+        write_shared_options(ctx, formatter, (*SHARED, HELP_ALL))
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
         """Write exit codes, shell completion and examples."""
@@ -144,7 +163,7 @@ class Root(click.Group):
 root = Root(
     "hsmctl",
     help="The operator's console for AWS CloudHSM.",
-    params=list(SHARED),
+    params=[*SHARED, HELP_ALL],
     subcommand_metavar="NOUN VERB [ARGS]...",
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )

@@ -12,7 +12,7 @@ import click
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.output_files import check_outputs
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import passphrase_file_option
 from hsmctl.host.approval import AdminAccess
@@ -81,6 +81,7 @@ _PLACE = (
     ),
     click.option(
         "--client",
+        cls=Rare,
         type=Completed("client"),
         metavar="NAME",
         help="Client host to use. Default: the first that answers.",
@@ -88,7 +89,7 @@ _PLACE = (
 )
 _ADMIN = (click.option("--admin", metavar="NAME", default="admin", show_default=True, help="Admin to log in as."),)
 _FACTOR = (
-    click.option("--admin-key", metavar="FILE", default="", help="Private key of the admin's second factor."),
+    click.option("--admin-key", cls=Rare, metavar="FILE", default="", help="Private MFA key of the admin."),
     passphrase_file_option,
 )
 _BUNDLE = (click.option("--bundle", metavar="FILE", default="", help="File for requesting a quorum approval."),)

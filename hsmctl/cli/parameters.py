@@ -57,7 +57,21 @@ CLUSTER_NAME = Completed("cluster")
 """A cluster by its id or its name; the command gets the id."""
 
 
-class TimeLimit(click.Option):
+class Rare(click.Option):
+    """An option that few people need: only --help-all describes it, and forms fold it under Advanced."""
+
+
+def overrides_check(parameter: click.Parameter) -> bool:
+    """Whether this is an option that overrides a safety check; such an option takes the reason as its value."""
+    return isinstance(parameter, click.Option) and parameter.metavar == "REASON" and not parameter.required
+
+
+def is_rare(parameter: click.Parameter) -> bool:
+    """Whether help and forms fold this parameter away. A refusal names the option that overrides it."""
+    return isinstance(parameter, Rare) or overrides_check(parameter)
+
+
+class TimeLimit(Rare):
     """The option --timeout of a command that watches the time itself; it gets the seconds as `deadline`."""
 
 

@@ -1,11 +1,13 @@
 """Declares commands: shared options, help texts with examples, and exit codes.
 
+--help describes the usual verbs and options and only names the rare ones; --help-all describes all.
 The shared options can be typed before the noun or after the verb; if one is typed twice, the later one counts.
 """
 
 from __future__ import annotations
 
 import functools
+import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
@@ -21,11 +23,14 @@ from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
     CLUSTER_NAME,
     Completed,
+    Rare,
     TimeLimit,
     current_names,
     has_option,
+    is_rare,
     named_for_help,
     other_way,
+    overrides_check,
 )
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -40,10 +45,12 @@ Command = Callable[Concatenate[Session, P], int]
 _SHARED_TITLE = "Options of every command"
 _WHOLE = 1_000
 """More characters than any first sentence has."""
-_SYNONYMS = {"describe": "show"}
+_SYNONYMS = {"describe": "show", "ls": "list"}
 """Verbs that every noun also understands, unless it has one of this name."""
 _UNUSED_WAY = "hsmctl.unused_way"
 """The key in the context of click for the parameter that a command line does not use."""
+_EVERYTHING = "hsmctl.help_all"
+"""The key in the context of click that says that --help-all was typed."""
 LONG = "48h"
 """The time limit of commands that wait for AWS's changes."""
 
@@ -52,6 +59,8 @@ class Verb(click.Command):
     """A command whose help lists its own options first, then the shared ones, then examples."""
 
     examples: Sequence[str] = ()
+    aliases: Sequence[str] = ()
+    rare = False
     other_way: click.Parameter | None = None
     """A second way to give the cluster or the output file, besides the one among the parameters."""
 
@@ -87,14 +96,14 @@ class Verb(click.Command):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the options in groups, the important ones first."""
-        *options, help_option = [each for each in self.get_params(ctx) if isinstance(each, click.Option)]
-        own = [each for each in options if not isinstance(each, Shared)]
-        overrides = [each for each in own if each.metavar == "REASON" and not each.required]
-        usual = sorted((each for each in own if each not in overrides), key=lambda each: not each.required)
-        _write_options("Options", usual, ctx, formatter)
-        _write_options("Options that override a safety check", overrides, ctx, formatter)
-        shared = [each for each in options if isinstance(each, Shared)]
-        _write_options(_SHARED_TITLE, [*shared, help_option], ctx, formatter)
+        options = [each for each in self.get_params(ctx) if isinstance(each, click.Option)][:-1]
+        described = [each for each in options if shows_everything(ctx) or not is_rare(each)]
+        own = sorted((each for each in described if not isinstance(each, Shared)), key=lambda each: not each.required)
+        _write_options("Options", [each for each in own if not overrides_check(each)], ctx, formatter)
+        _write_options("Options that override a safety check", list(filter(overrides_check, own)), ctx, formatter)
+        folded = (each for each in options if each not in described and not isinstance(each, Shared))
+        write_folded(formatter, "More options", [current_names(each)[-1] for each in folded])
+        write_shared_options(ctx, formatter, [each for each in options if isinstance(each, Shared)])
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
         """Write the examples."""
@@ -108,10 +117,13 @@ class Noun(click.Group):
     `verbs`.
     """
 
+    aliases: Sequence[str] = ()
+    rare = False
+
     def __init__(self, name: str, says: str, *verbs: Verb | Noun, later: Mapping[str, str] | None = None) -> None:
         super().__init__(name, {str(verb.name): verb for verb in verbs}, help=says, subcommand_metavar="VERB [ARGS]...")
+        self.params.append(HELP_ALL)
         self._later = dict(later or {})
-        self._aliases: dict[str, Verb] = {}
 
     def list_commands(self, ctx: click.Context | None) -> list[str]:  # noqa: ARG002 - click's signature
         """The names of the verbs, as declared."""
@@ -124,12 +136,12 @@ class Noun(click.Group):
         if cmd_name in self._later and cmd_name not in self.commands:
             found = import_module(self._later[cmd_name]).verbs
             self.commands.update({str(verb.name): verb for verb in found})
-        command = self.commands.get(cmd_name, self._aliases.get(cmd_name))
+        command = self.commands.get(cmd_name) or self._aliases.get(cmd_name)
         return command if isinstance(command, Verb | Noun) else None
 
-    def alias(self, name: str, verb: Verb) -> None:
-        """Add a second name for a verb, which help does not list."""
-        self._aliases[name] = verb
+    @property
+    def _aliases(self) -> dict[str, Verb | Noun]:
+        return {alias: verb for verb in self.verbs for alias in verb.aliases}
 
     @property
     def verbs(self) -> list[Verb | Noun]:
@@ -141,18 +153,29 @@ class Noun(click.Group):
         """An example of each verb."""
         return [verb.examples[0] for verb in self.verbs]
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
-        """Write the verbs with the whole first sentence of their help texts."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(str(verb.name), verb.get_short_help_str(_WHOLE)) for verb in self.verbs])
+    def _described(self, ctx: click.Context) -> list[Verb | Noun]:
+        return [verb for verb in self.verbs if shows_everything(ctx) or not verb.rare]
 
-    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
-        """Write an example of each verb."""
-        write_examples(formatter, self.examples)
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the verbs with their aliases and the whole first sentence of their help texts."""
+        described = self._described(ctx)
+        with formatter.section("Commands"):
+            formatter.write_dl(
+                [(", ".join((str(verb.name), *verb.aliases)), verb.get_short_help_str(_WHOLE)) for verb in described]
+            )
+        write_folded(formatter, "More commands", [str(verb.name) for verb in self.verbs if verb not in described])
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write an example of each verb that is described."""
+        write_examples(formatter, [verb.examples[0] for verb in self._described(ctx)])
 
 
 class Shared(click.Option):
     """An option of every command; its value goes to the session and not to the command."""
+
+
+class _RareShared(Shared, Rare):
+    """An option of every command that few people need."""
 
 
 def verb(
@@ -162,12 +185,15 @@ def verb(
     formats: Sequence[Format] = (),
     limit: str = "5m",
     repeats: bool = False,
+    aliases: Sequence[str] = (),
+    rare: bool = False,
 ) -> Callable[[Command[P]], Verb]:
     """Make a function a command of this name.
 
     `checks` says that it gives a verdict, which `-o nagios` needs; `formats` are those it has beside the usual ones.
     `limit` is the time after which it is ended, unless it has `timeout_option` or `@changes`; empty for none. A command
     that `repeats` asks AWS again and again, and its own time limit counts for each round.
+    `aliases` are other names of the command. Only --help-all of its noun describes a command that is `rare`.
     An option of the command replaces a shared option of the same name.
     """
 
@@ -194,7 +220,8 @@ def verb(
         command.params.extend(option for option in shared if own.isdisjoint(option.opts))
         if usual_limit := "" if "--timeout" in own else getattr(function, "usual_limit", limit):
             command.params.append(_shared("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}."))
-        command.examples = examples
+        command.params.append(HELP_ALL)
+        command.examples, command.aliases, command.rare = examples, aliases, rare
         return command
 
     return declare
@@ -226,9 +253,31 @@ def write_examples(formatter: click.HelpFormatter, examples: Sequence[str]) -> N
         formatter.write(f"  {example}\n")
 
 
-def write_shared_options(ctx: click.Context, formatter: click.HelpFormatter) -> None:
+def shows_everything(ctx: click.Context) -> bool:
+    """Whether the help text describes rare verbs and options too."""
+    return _EVERYTHING in ctx.meta
+
+
+def write_folded(formatter: click.HelpFormatter, title: str, names: Sequence[str]) -> None:
+    """Write the names of what only --help-all describes."""
+    if names:
+        with formatter.section(f"{title} (see --help-all)"):
+            lines = textwrap.wrap(", ".join(names), formatter.width - 2, break_on_hyphens=False)
+            formatter.write("".join(f"  {line}\n" for line in lines))
+
+
+def write_shared_options(ctx: click.Context, formatter: click.HelpFormatter, options: Sequence[click.Option]) -> None:
     """Write the options of every command."""
-    _write_options(_SHARED_TITLE, SHARED, ctx, formatter)
+    _write_options(
+        _SHARED_TITLE, [each for each in options if shows_everything(ctx) or not is_rare(each)], ctx, formatter
+    )
+
+
+def _help_all(ctx: click.Context, _: click.Parameter, typed: object) -> None:
+    if typed and not ctx.resilient_parsing:
+        ctx.meta[_EVERYTHING] = True
+        click.echo(ctx.get_help())
+        ctx.exit()
 
 
 def _write_options(
@@ -247,32 +296,47 @@ def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
         ctx.ensure_object(Session).typed[name] = value
 
 
-def _shared(*names: str, says: str, **more: Any) -> Shared:  # noqa: ANN401 - click's own options
-    return Shared(names, help=says, expose_value=False, callback=_keep, **more)
+def _shared(*names: str, says: str, rare: bool = True, **more: Any) -> Shared:  # noqa: ANN401 - click's own options
+    return (_RareShared if rare else Shared)(names, help=says, expose_value=False, callback=_keep, **more)
 
 
 def passphrase_file_option(function: Callable[..., int]) -> Callable[..., int]:
     """Add the option for the passphrase of key files; `Session.ask` uses it."""
     says = "File with the passphrase of the private key; only its owner may read it."
     kind = click.Path(exists=True, dir_okay=False)
-    return click.option("--passphrase-file", type=kind, expose_value=False, callback=_keep, metavar="FILE", help=says)(
-        function
-    )
+    return click.option(
+        "--passphrase-file", cls=Rare, type=kind, expose_value=False, callback=_keep, metavar="FILE", help=says
+    )(function)
 
 
 def _output(formats: Sequence[Format], *, checks: bool) -> Shared:
     """The option for the format; help lists those that the command has, and `Output.check` refuses the others."""
     has = ", ".join(each for each in formats if checks or each not in VERDICTS)
     kind = click.Choice(list(map(str, formats)))
-    return _shared("-o", "--output", metavar="FORMAT", type=kind, says=f"Output format: {has}.")
+    return _shared("-o", "--output", metavar="FORMAT", type=kind, says=f"Output format: {has}.", rare=False)
 
 
+HELP_ALL = Shared(
+    ["--help-all"],
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_help_all,
+    help="Show this help with all commands and options, such as --profile and --region.",
+)
 _OUTPUT = _output(USUAL, checks=True)
 SHARED = (
     _OUTPUT,
     _shared("--query", metavar="JMESPATH", says="Print only the matching part of the data, as JSON."),
-    _shared("-c", "--context", metavar="NAME", type=Completed("context"), says="Context to use (see hsmctl config)."),
-    _shared("--lab", is_flag=True, says="Use the lab; same as --context lab."),
+    _shared(
+        "-c",
+        "--context",
+        metavar="NAME",
+        type=Completed("context"),
+        says="Context to use (see hsmctl config).",
+        rare=False,
+    ),
+    _shared("--lab", is_flag=True, says="Use the lab; same as --context lab.", rare=False),
     _shared("--profile", metavar="NAME", says="AWS profile, as in the AWS CLI."),
     _shared("--region", metavar="NAME", says="AWS region, as in the AWS CLI."),
     _shared("--endpoint-url", metavar="URL", says="URL of the AWS API, as in the AWS CLI."),

@@ -19,7 +19,7 @@ from support.world import World, customer_ca
 
 from hsmctl import __version__
 from hsmctl.app.commands.help import Topic, topics
-from hsmctl.app.root import NOUNS, root
+from hsmctl.app.root import DAILY, NOUNS, root
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.verb import Noun, Verb
 
@@ -100,14 +100,55 @@ def test_an_example_has_no_characters_that_a_shell_would_interpret(example: str)
     assert not set(outside_quotes) & set(";*?[]<>()&|$`{}#~!")
 
 
+def test_help_begins_with_the_daily_commands() -> None:
+    first = hsmctl(World(), "--help").out.split("\n\n")[2].splitlines()
+    assert [line.strip().split("  ")[0] for line in first] == ["Daily commands:", *DAILY]
+    assert {tuple(name.split()) for name in DAILY} <= set(commands())
+
+
+@pytest.mark.parametrize(
+    ("command", "name", "description"),
+    [
+        ((), "journal", "Verify the journal"),
+        (("key",), "derive", "Derive a secret"),
+        (("key", "generate"), "--attr", "Set an attribute"),
+        (("hsm", "remove"), "--allow-outage", "Options that override"),
+        (("hsm", "list"), "--help-all", "--endpoint-url"),
+    ],
+)
+def test_help_names_what_is_rare_and_help_all_describes_it(
+    command: tuple[str, ...], name: str, description: str
+) -> None:
+    short, full = (hsmctl(World(), *command, option).out for option in ("--help", "--help-all"))
+    assert name in short
+    assert description not in short
+    assert description in full
+
+
+@pytest.mark.parametrize(
+    ("alias", "name"),
+    [
+        ("user mfa enroll", "user mfa enrol"),
+        ("backup undelete", "backup restore"),
+        ("lab destroy", "lab reset"),
+        ("key create", "key generate"),
+        ("hsm delete", "hsm remove"),
+        ("key ls", "key list"),
+    ],
+)
+def test_an_alias_is_the_same_command(alias: str, name: str) -> None:
+    by_alias, by_name = (hsmctl(World(), *words.split(), "--help").out.partition("\n")[2] for words in (alias, name))
+    assert by_alias == by_name != ""
+
+
 def test_every_shared_option_is_shown_once() -> None:
-    out = hsmctl(World(), "sync", "check", "--help").out
+    out = hsmctl(World(), "sync", "check", "--help-all").out
     assert out.count("--endpoint-url") == 1
     assert out.index("--timeout") < out.index("Options of every command") < out.index("--lab")
 
 
 def test_required_options_come_first_and_overrides_of_safety_checks_last() -> None:
-    out = hsmctl(World(), "key", "wrap", "--help").out
+    out = hsmctl(World(), "key", "wrap", "--help-all").out
     assert (
         out.index("--out FILE") < out.index("--algorithm") < out.index("Options that override") < out.index("--break")
     )

@@ -67,7 +67,7 @@ def test_an_old_name_of_an_option_works_and_is_not_shown() -> None:
     for name in ("--deadline", "--timeout"):
         assert hsmctl(World(), "key", "list", name, "5s").code == ExitCode.OK
         assert hsmctl(World(), "key", "list", name, "soon").code == ExitCode.USAGE
-    shown = hsmctl(World(), "key", "list", "--help").out.partition("EXAMPLES")[0]
+    shown = hsmctl(World(), "key", "list", "--help-all").out.partition("EXAMPLES")[0]
     assert ("--timeout TIME" in shown, "--deadline" in shown) == (True, False)
 
 

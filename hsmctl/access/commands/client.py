@@ -15,7 +15,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
@@ -120,8 +120,10 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     "hsmctl -c prod client configure app1 --client-cert /etc/hsm/app1.crt --client-key /etc/hsm/app1.key",
 )
 @click.argument("host", type=Completed("client"))
-@click.option("--client-cert", metavar="PATH", help="Client certificate: a path on that host.")
-@click.option("--client-key", metavar="PATH", help="Its private key, without a passphrase: a path on that host.")
+@click.option("--client-cert", cls=Rare, metavar="PATH", help="Client certificate: a path on that host.")
+@click.option(
+    "--client-key", cls=Rare, metavar="PATH", help="Its private key, without a passphrase: a path on that host."
+)
 @_cluster_option
 @changes
 def configure(
@@ -163,7 +165,10 @@ def fix(session: Session, host: str, ca: str, cluster: str | None, options: Chan
 
 
 @verb(
-    "install-ca", "hsmctl -c prod client install-ca app1", "hsmctl -c prod client install-ca app1 --ca customerCA.crt"
+    "install-ca",
+    "hsmctl -c prod client install-ca app1",
+    "hsmctl -c prod client install-ca app1 --ca customerCA.crt",
+    rare=True,
 )
 @click.argument("host", type=Completed("client"))
 @_ca_option

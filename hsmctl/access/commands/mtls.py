@@ -94,7 +94,7 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
     return run_change(session, options, plan)
 
 
-@verb("deregister", "hsmctl -c prod mtls deregister 0x01 --confirm d5e6f7")
+@verb("deregister", "hsmctl -c prod mtls deregister 0x01 --confirm d5e6f7", rare=True)
 @click.argument("reference")
 @through()
 @changes

@@ -16,7 +16,7 @@ from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -149,7 +149,9 @@ def set_value(session: Session, service: str, value: int, reach: AdminOptions, o
 @click.argument("bundle")
 @click.option("--user", metavar="NAME", required=True, help="User who approves.")
 @click.option("--key", metavar="KEY", required=True, help=KEY)
-@click.option("--replaced", is_flag=True, help="The key was registered from another machine and replaced an older one.")
+@click.option(
+    "--replaced", cls=Rare, is_flag=True, help="The key was registered from another machine and replaced an older one."
+)
 @passphrase_file_option
 def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) -> int:
     """Approve the request in a bundle by signing it. This works off-line; the request is printed first."""
@@ -159,7 +161,12 @@ def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) 
     return session.show_local(SIGN, _signed(signing.sign(bundle, user, key, replaced=replaced)))
 
 
-@verb("token", "hsmctl -c prod quorum token", "hsmctl -c prod user create bob --role admin --bundle approve-bob.json")
+@verb(
+    "token",
+    "hsmctl -c prod quorum token",
+    "hsmctl -c prod user create bob --role admin --bundle approve-bob.json",
+    rare=True,
+)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
 @time_limited("60s")
@@ -177,7 +184,7 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
     return session.show(TOKENS, tuple(map(_token, found.tokens)), region=connection.aws.plane.region)
 
 
-@verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody")
+@verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody", rare=True)
 @click.option("--everybody", is_flag=True, help="Delete the tokens of all users, not only your own.")
 @through(approved=False)
 @changes

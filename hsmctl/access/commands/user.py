@@ -151,7 +151,12 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
     return run_change(session, options, lambda: _users(session).plan_repair(*reach.found(session), name, wanted))
 
 
-@verb("replicate", "hsmctl -c prod user replicate alice", "hsmctl -c prod user replicate alice --bundle approve.json")
+@verb(
+    "replicate",
+    "hsmctl -c prod user replicate alice",
+    "hsmctl -c prod user replicate alice --bundle approve.json",
+    rare=True,
+)
 @click.argument("name")
 @through()
 @changes
@@ -163,7 +168,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
     return run_change(session, options, lambda: _users(session).plan_replicate(*reach.found(session), name))
 
 
-@verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem")
+@verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem", aliases=("enroll",))
 @click.argument("name")
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @through()

@@ -322,7 +322,7 @@ EXAMPLE = """\
 """
 
 
-@verb("path", "hsmctl config path")
+@verb("path", "hsmctl config path", rare=True)
 def path(session: Session) -> int:
     """Print the path of the configuration file."""
     return session.show_local(PATH, str(config_path(session.environ)))

@@ -25,7 +25,7 @@ def verify(session: Session) -> int:
     return _show(session, session.connection.use(Team).verify())
 
 
-@verb("accept", "hsmctl -c prod journal accept --reason 'a lifecycle rule deleted old entries'")
+@verb("accept", "hsmctl -c prod journal accept --reason 'a lifecycle rule deleted old entries'", rare=True)
 @REASON
 @BREAK_GLASS
 @time_limited("10m")

@@ -57,7 +57,7 @@ def unlock(session: Session, target: str, reason: str, break_glass: str) -> int:
     return session.show(UNLOCKED, session.connection.use(Team).unlock(target, reason))
 
 
-@verb("offline", "hsmctl -c prod team offline --reason 'S3 is down, and an HSM must be replaced'")
+@verb("offline", "hsmctl -c prod team offline --reason 'S3 is down, and an HSM must be replaced'", rare=True)
 @REASON
 @BREAK_GLASS
 def go_offline(session: Session, reason: str, break_glass: str) -> int:
@@ -69,7 +69,7 @@ def go_offline(session: Session, reason: str, break_glass: str) -> int:
     return session.show(OFFLINE, OfflinePermit(session.connection.use(Team).go_offline(reason)))
 
 
-@verb("online", "hsmctl -c prod team online")
+@verb("online", "hsmctl -c prod team online", rare=True)
 @time_limited("5m")
 def go_online(session: Session) -> int:
     """End `team offline` before its hour is over, and send what was recorded meanwhile."""

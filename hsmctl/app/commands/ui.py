@@ -19,7 +19,7 @@ from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.settings_loader import config_path, read_ui
-from hsmctl.cli.parameters import Completed, OutputPath
+from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb
 
@@ -50,15 +50,31 @@ class Size(click.ParamType[tuple[int, int]]):
     limit="",
     repeats=True,
 )
-@click.option("--screenshot", "line", metavar="SCREEN", help="Save this screen as a picture; same words as after `:`.")
 @click.option(
-    "--out", "-o", "--output", "file", type=OutputPath(_PICTURE), metavar="FILE.svg", help="File for the picture."
+    "--screenshot", "line", cls=Rare, metavar="SCREEN", help="Save this screen as a picture; same words as after `:`."
 )
-@click.option("--size", type=Size(), default="120x40", show_default=True, help="Columns and lines of the picture.")
 @click.option(
-    "--press", "keys", metavar="KEYS", default="", help="Keys to press before the picture, separated by commas."
+    "--out",
+    "-o",
+    "--output",
+    "file",
+    cls=Rare,
+    type=OutputPath(_PICTURE),
+    metavar="FILE.svg",
+    help="File for the picture.",
 )
-@click.option("--theme", metavar="NAME", default="", help="Colour theme, such as hsmctl-contrast.")
+@click.option(
+    "--size", cls=Rare, type=Size(), default="120x40", show_default=True, help="Columns and lines of the picture."
+)
+@click.option(
+    "--press",
+    "keys",
+    cls=Rare,
+    metavar="KEYS",
+    default="",
+    help="Keys to press before the picture, separated by commas.",
+)
+@click.option("--theme", cls=Rare, metavar="NAME", default="", help="Colour theme, such as hsmctl-contrast.")
 @click.option("--regions", metavar="R1,R2|all", default="", help="Show the clusters of these regions, or of all.")
 @click.option(
     "--contexts", type=Completed("contexts"), metavar="C1,C2", default="", help="Show the clusters of these contexts."

@@ -239,7 +239,7 @@ def show_backup(session: Session, backup: str) -> int:
     )
 
 
-@verb("inspect", "hsmctl backup inspect backup-q2w3e4r5t6y")
+@verb("inspect", "hsmctl backup inspect backup-q2w3e4r5t6y", rare=True)
 @click.argument("backup")
 def inspect_backup(session: Session, backup: str) -> int:
     """Show a backup, its sharing, and whether it can be deleted."""
@@ -279,7 +279,7 @@ def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     return run_change(session, options, lambda: service.plan_delete(service.show(backup)))
 
 
-@verb("restore", "hsmctl backup restore backup-q2w3e4r5t6y")
+@verb("restore", "hsmctl backup restore backup-q2w3e4r5t6y", aliases=("undelete",))
 @click.argument("backup")
 @changes
 def restore_backup(session: Session, backup: str, options: ChangeOptions) -> int:
@@ -297,7 +297,7 @@ def retain_backup(session: Session, backup: str, options: ChangeOptions) -> int:
     return run_change(session, options, lambda: service.plan_retain(service.show(backup), for_ever=True))
 
 
-@verb("release", "hsmctl backup release backup-q2w3e4r5t6y")
+@verb("release", "hsmctl backup release backup-q2w3e4r5t6y", rare=True)
 @click.argument("backup")
 @changes
 def release_backup(session: Session, backup: str, options: ChangeOptions) -> int:
@@ -318,7 +318,7 @@ def share_backup(session: Session, backup: str, accounts: tuple[str, ...], optio
     return run_change(session, options, lambda: service.plan_share(service.show(backup), accounts))
 
 
-@verb("unshare", "hsmctl backup unshare backup-q2w3e4r5t6y --with 111122223333")
+@verb("unshare", "hsmctl backup unshare backup-q2w3e4r5t6y --with 111122223333", rare=True)
 @click.argument("backup")
 @click.option(
     "--with", "accounts", metavar="ACCOUNT", multiple=True, help="Account id; can be repeated. Default: all accounts."

@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
-from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.clusters import Clusters
@@ -32,11 +32,17 @@ _CREATION = (
         type=click.Choice(MODES, case_sensitive=False),
         help="Cannot be changed later. Default: fips, or the backup's mode.",
     ),
-    click.option("--network-type", type=click.Choice(NETWORK_TYPES, case_sensitive=False), help="Default: ipv4."),
     click.option(
-        "--retention", type=int, metavar="DAYS", help="Backup retention in days, 7 to 379. AWS's default is 90."
+        "--network-type", cls=Rare, type=click.Choice(NETWORK_TYPES, case_sensitive=False), help="Default: ipv4."
     ),
-    click.option("--tag", "tags", metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated."),
+    click.option(
+        "--retention",
+        cls=Rare,
+        type=int,
+        metavar="DAYS",
+        help="Backup retention in days, 7 to 379. AWS's default is 90.",
+    ),
+    click.option("--tag", "tags", cls=Rare, metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated."),
 )
 
 
@@ -98,7 +104,12 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
     )
 
 
-@verb("wait", "hsmctl cluster wait --for active", "hsmctl cluster wait cluster-a2b3c4d5e6f --for deleted --timeout 20m")
+@verb(
+    "wait",
+    "hsmctl cluster wait --for active",
+    "hsmctl cluster wait cluster-a2b3c4d5e6f --for deleted --timeout 20m",
+    rare=True,
+)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--for", "state", type=click.Choice(_AWAITED), default="active", show_default=True, help="State to wait for."
@@ -121,6 +132,7 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
     "tag",
     "hsmctl cluster tag cluster-a2b3c4d5e6f Name=orders owner=payments",
     "hsmctl cluster tag cluster-a2b3c4d5e6f a=b --dry-run",
+    rare=True,
 )
 @click.argument("cluster", type=CLUSTER_NAME)
 @click.argument("tags", nargs=-1, required=True, metavar="NAME=VALUE...")
@@ -134,7 +146,7 @@ def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOp
     )
 
 
-@verb("untag", "hsmctl cluster untag cluster-a2b3c4d5e6f owner")
+@verb("untag", "hsmctl cluster untag cluster-a2b3c4d5e6f owner", rare=True)
 @click.argument("cluster", type=CLUSTER_NAME)
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @changes

@@ -8,7 +8,7 @@ from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, waited
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import list_view
@@ -29,7 +29,12 @@ def list_hsms(session: Session, cluster: str | None) -> int:
     return session.show(LIST, found, region=session.connection.aws.plane.region)
 
 
-@verb("add", "hsmctl hsm add", "hsmctl hsm add cluster-a2b3c4d5e6f --zone eu-central-1b --zone eu-central-1c")
+@verb(
+    "add",
+    "hsmctl hsm add",
+    "hsmctl hsm add cluster-a2b3c4d5e6f --zone eu-central-1b --zone eu-central-1c",
+    aliases=("create",),
+)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--zone",
@@ -64,6 +69,7 @@ def add_hsms(
     "remove",
     "hsmctl hsm remove hsm-aaaaaaaaaaa --confirm 3d4e5f",
     'hsmctl hsm remove 10.0.3.17 --cluster cluster-a2b3c4d5e6f --allow-outage "maintenance 4711" --dry-run',
+    aliases=("delete",),
 )
 @click.argument("hsms", type=Completed("hsm"), nargs=-1, required=True)
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
@@ -89,7 +95,10 @@ def remove_hsms(
 @click.argument("hsm", type=Completed("hsm"))
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
 @click.option(
-    "--keep-ip", is_flag=True, help="Delete the old HSM first and reuse its IP address. Needs 3 other ACTIVE HSMs."
+    "--keep-ip",
+    cls=Rare,
+    is_flag=True,
+    help="Delete the old HSM first and reuse its IP address. Needs 3 other ACTIVE HSMs.",
 )
 @override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-degraded")
 @changes
@@ -105,7 +114,7 @@ def replace_hsm(
     return run_change(session, options, plan, reads_ahead=True)
 
 
-@verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m")
+@verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m", rare=True)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @timeout_option("60m")
 def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
@@ -121,8 +130,6 @@ def _all_active(cluster: Cluster) -> bool:
 
 
 noun = Noun("hsm", "List, add, remove and replace HSMs.", list_hsms, add_hsms, remove_hsms, replace_hsm, wait_hsms)
-for _alias, _verb in (("create", add_hsms), ("delete", remove_hsms)):
-    noun.alias(_alias, _verb)
 
 
 LIST = list_view(

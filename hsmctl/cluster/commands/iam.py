@@ -11,6 +11,7 @@ from hsmctl.aws.partition import partition_of
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import aws_source
 from hsmctl.base.state_url import state_url
+from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
@@ -36,13 +37,20 @@ class Policy:
 @click.option("--account", metavar="ID", default="*", help="Limit the policy to this account.")
 @click.option("--in", "within", metavar="REGION", default="*", help="Limit the policy to this region.")
 @click.option("--only", metavar="CLUSTER", default="*", help="Limit the policy to this cluster, where IAM allows it.")
-@click.option("--tag", metavar="KEY", default="", help="Allow only backups and new clusters with this tag.")
-@click.option("--partition", default="", help="AWS partition: aws, aws-us-gov or aws-cn. Default: that of the region.")
-@click.option("--state", metavar="s3://BUCKET/PREFIX", help="Allow this shared state. Default: that of the context.")
-@click.option("--state-key", metavar="ARN", default="*", help="Limit the policy to this KMS key of the shared state.")
+@click.option("--tag", cls=Rare, metavar="KEY", default="", help="Allow only backups and new clusters with this tag.")
+@click.option(
+    "--partition", cls=Rare, default="", help="AWS partition: aws, aws-us-gov or aws-cn. Default: that of the region."
+)
+@click.option(
+    "--state", cls=Rare, metavar="s3://BUCKET/PREFIX", help="Allow this shared state. Default: that of the context."
+)
+@click.option(
+    "--state-key", cls=Rare, metavar="ARN", default="*", help="Limit the policy to this KMS key of the shared state."
+)
 @click.option(
     "--sink",
     "sinks",
+    cls=Rare,
     metavar="WHERE",
     multiple=True,
     help="Allow secretsmanager:NAME or ssm:NAME besides the passwords that the context names; can be repeated.",

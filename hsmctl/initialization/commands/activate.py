@@ -7,7 +7,7 @@ import click
 from hsmctl.access.passwords import SINK_HELP
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.parameters import CLUSTER_NAME, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.initialization.activation import Activations
@@ -26,9 +26,17 @@ from hsmctl.initialization.activation import Activations
     default="",
     help=f"Where to save the admin's new password: {SINK_HELP}. Default: as the context says.",
 )
-@click.option("--second-sink", "second", metavar="WHERE", default="", help="Where to save the second admin's password.")
 @click.option(
-    "--second-admin", "name", metavar="NAME", default="admin2", show_default=True, help="Name of the second admin."
+    "--second-sink", "second", cls=Rare, metavar="WHERE", default="", help="Where to save the second admin's password."
+)
+@click.option(
+    "--second-admin",
+    "name",
+    cls=Rare,
+    metavar="NAME",
+    default="admin2",
+    show_default=True,
+    help="Name of the second admin.",
 )
 @changes
 def activate(session: Session, cluster: str | None, first: str, second: str, name: str, options: ChangeOptions) -> int:

@@ -18,7 +18,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
+from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import Noun, verb
@@ -56,19 +56,31 @@ _CA_DECLARED = (
     ),
     click.option("--ca-cert", type=FILE, help="Certificate of your CA, or its chain up to the root (PEM)."),
     click.option(
-        "--ca-token", metavar="NAME", help="Token that holds the CA's key. Without --ca-cert, also its certificate."
+        "--ca-token",
+        cls=Rare,
+        metavar="NAME",
+        help="Token that holds the CA's key. Without --ca-cert, also its certificate.",
     ),
     click.option(
         "--ca-key-out",
         type=OutputPath(NEW_CA_KEY, dir_okay=False),
         help="Create a new CA: write its key to this file and its certificate to FILE.crt.",
     ),
-    click.option("--ca-name", metavar="NAME", default="CloudHSM customer CA", help="Common name of the new CA."),
     click.option(
-        "--ca-passphrase-file", type=FILE, help="File with the passphrase of the CA's key; only its owner may read it."
+        "--ca-name", cls=Rare, metavar="NAME", default="CloudHSM customer CA", help="Common name of the new CA."
     ),
     click.option(
-        "--accept-software-ca", metavar="REASON", default="", help="Allow a CA key in a file in a protected context."
+        "--ca-passphrase-file",
+        cls=Rare,
+        type=FILE,
+        help="File with the passphrase of the CA's key; only its owner may read it.",
+    ),
+    click.option(
+        "--accept-software-ca",
+        cls=Rare,
+        metavar="REASON",
+        default="",
+        help="Allow a CA key in a file in a protected context.",
     ),
     click.option("--signed-cert", type=FILE, help="Certificate signed by your offline CA (PEM)."),
     click.option("--trust-anchor", type=FILE, help="Certificate of the offline CA, or its chain up to the root (PEM)."),
@@ -194,6 +206,7 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
     for option in (
         click.option(
             "--skip-identity",
+            cls=Rare,
             metavar="REASON",
             default="",
             help="Skip the hardware check. The cluster stays marked UNVERIFIED.",
@@ -236,7 +249,7 @@ def run(
 @verb("csr", "hsmctl cluster init csr", "hsmctl cluster init csr --out request.pem")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--out", type=OutputPath(CSR_FILE, dir_okay=False), help="Write the CSR to this file, for an offline CA.")
-@click.option("--restart", is_flag=True, help="Start again with the current CSR; verify and sign again.")
+@click.option("--restart", cls=Rare, is_flag=True, help="Start again with the current CSR; verify and sign again.")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
     """Save the CSR and certificates of the first HSM, and show the CSR."""

@@ -17,6 +17,7 @@ from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, override_options, run_change, run_with_progress
+from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -58,6 +59,7 @@ class UpResult:
 @click.option(
     "--admit",
     "peers",
+    cls=Rare,
     metavar="GROUP|PREFIX",
     multiple=True,
     help="Security group or prefix to allow in the cluster's group. Default for a new cluster: the client's source.",
@@ -68,13 +70,19 @@ class UpResult:
     default="",
     help=f"Where the admin's password is kept: {SINK_HELP}. Default: as the context says.",
 )
-@click.option("--second-sink", metavar="WHERE", default="", help="Where the password of a second admin is kept.")
-@click.option("--second-admin", metavar="NAME", default="admin2", show_default=True, help="Name of the second admin.")
+@click.option(
+    "--second-sink", cls=Rare, metavar="WHERE", default="", help="Where the password of a second admin is kept."
+)
+@click.option(
+    "--second-admin", cls=Rare, metavar="NAME", default="admin2", show_default=True, help="Name of the second admin."
+)
 @identity_options
 @partial(authority_options, partly=True)
-@click.option("--csr-out", metavar="FILE", default="", help="File for the CSR of an offline CA. Default: NAME.csr.")
 @click.option(
-    SWITCH_CLIENT, metavar="REASON", default="", help="Allow a client host that is configured for other HSMs."
+    "--csr-out", cls=Rare, metavar="FILE", default="", help="File for the CSR of an offline CA. Default: NAME.csr."
+)
+@click.option(
+    SWITCH_CLIENT, cls=Rare, metavar="REASON", default="", help="Allow a client host that is configured for other HSMs."
 )
 @override_options("--allow-single-az")
 @changes

@@ -11,7 +11,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.integration.rules.integration import HsmLibrary, Product
 from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions
@@ -21,9 +21,13 @@ _READ_SECONDS = 60.0
 
 
 def _text(
-    *names: str, metavar: str, says: str, kind: click.ParamType[str] = click.STRING
+    *names: str,
+    metavar: str,
+    says: str,
+    kind: click.ParamType[str] = click.STRING,
+    cls: type[click.Option] = click.Option,
 ) -> Callable[[Callable[..., int]], Callable[..., int]]:
-    return click.option(*names, metavar=metavar, type=kind, default="", help=says)
+    return click.option(*names, cls=cls, metavar=metavar, type=kind, default="", help=says)
 
 
 host_option = _text("--host", metavar="CLIENT", says="Client host; needed if the context has several.")
@@ -61,11 +65,14 @@ _OPTIONS = (
     _text("--csr-out", "csr_folder", metavar="FOLDER", says="Only write certificate signing requests to this folder."),
     _text("--ca-key", metavar="KEY", says="Issue the certificates with this CA key."),
     _text("--ca-cert", "ca_certificate", metavar="FILE", says="Certificate of the CA. Default: from its token."),
-    _text("--ca-on", "ca_token", metavar="TOKEN", says="Token with the CA key. Default: that of the keys."),
+    _text("--ca-on", "ca_token", metavar="TOKEN", says="Token with the CA key. Default: that of the keys.", cls=Rare),
     click.option("--self-signed", is_flag=True, help="Make self-signed certificates, for tests."),
-    _text("--subject", metavar="NAME", says="Subject of new certificates. Default: CN=the first server name."),
+    _text(
+        "--subject", metavar="NAME", says="Subject of new certificates. Default: CN=the first server name.", cls=Rare
+    ),
     click.option(
         "--days",
+        cls=Rare,
         type=click.IntRange(1, 36_500),
         default=90,
         show_default=True,
@@ -83,14 +90,20 @@ _OPTIONS = (
     password_option,
     click.option(
         "--library",
+        cls=Rare,
         type=click.Choice([each.value for each in HsmLibrary]),
         metavar="NAME",
         help="Provider or engine; see hsmctl help integrations. Default: the first that the host allows.",
     ),
-    _text("--module", metavar="PATH", says="PKCS#11 module on the host. Default: the token's."),
-    _text("--user", metavar="NAME", says="Account that runs the program, if its configuration names none."),
-    _text("--unit", metavar="NAME", says="systemd service that gets the environment. Default: the server's."),
-    _text("--home", metavar="FOLDER", says="ORACLE_HOME, or the folder of Tomcat's server.xml. Default: detected."),
+    _text("--module", metavar="PATH", says="PKCS#11 module on the host. Default: the token's.", cls=Rare),
+    _text("--user", metavar="NAME", says="Account that runs the program, if its configuration names none.", cls=Rare),
+    _text("--unit", metavar="NAME", says="systemd service that gets the environment. Default: the server's.", cls=Rare),
+    _text(
+        "--home",
+        metavar="FOLDER",
+        says="ORACLE_HOME, or the folder of Tomcat's server.xml. Default: detected.",
+        cls=Rare,
+    ),
 )
 
 

@@ -10,7 +10,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import brief
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
@@ -69,6 +69,7 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
         click.option(
             "--hash",
             "digest",
+            cls=Rare,
             type=click.Choice(hashes),
             default="sha256",
             show_default=True,
@@ -105,6 +106,7 @@ def request_certificate(
     "selfsign",
     "hsmctl key selfsign root-2027 --subject CN=Root --ca --days 3650 --out root.pem",
     "hsmctl key selfsign tls-2027 --subject CN=localhost --host localhost --out tls.pem",
+    rare=True,
 )
 @click.argument("key", type=Completed("key"))
 @_subject_options
@@ -137,7 +139,9 @@ def sign_own_certificate(
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--label", required=True, help="Label of the certificate (CKA_LABEL).")
 @click.option("--key", metavar="KEY", help="The certificate's key; the certificate gets the same id.")
-@click.option("--allow-duplicate", is_flag=True, help="Store the certificate even if its label is already in use.")
+@click.option(
+    "--allow-duplicate", cls=Rare, is_flag=True, help="Store the certificate even if its label is already in use."
+)
 @passphrase_option
 @break_glass_option
 @with_token_options

@@ -17,7 +17,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
 from hsmctl.cli.change_view import CHANGE, change_document
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
 from hsmctl.host.bundle_file import BUNDLE
@@ -105,7 +105,7 @@ def enable_keys(
     )
 
 
-@verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set tls derive=true --dry-run")
+@verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set tls derive=true --dry-run", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("attributes", nargs=-1, required=True, metavar="NAME=BOOL...")
 @changes
@@ -128,7 +128,7 @@ def set_attributes(
     )
 
 
-@verb("rename", "hsmctl key rename tls tls-2026")
+@verb("rename", "hsmctl key rename tls tls-2026", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("label")
 @changes
@@ -156,16 +156,18 @@ def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, ke
 @click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)
 @click.option("--from", "source", metavar="TOKEN", required=True, help="Token, HSM or cluster that holds the keys.")
 @click.option("--to", "target", metavar="TOKEN", required=True, help="Token, HSM or cluster to copy to.")
-@click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if one end is an HSM.")
+@click.option("--cluster", cls=Rare, type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if one end is an HSM.")
 @click.option("--replicate", is_flag=True, help="Copy to a clone of the cluster with cloudhsm-cli, users first.")
 @click.option(
     "--client",
+    cls=Rare,
     type=Completed("client"),
     metavar="NAME",
     help="With --replicate: client host that is configured for both clusters. Default: the first with the clone.",
 )
 @click.option(
     "--admin",
+    cls=Rare,
     metavar="NAME",
     default=ADMIN_NAME,
     show_default=True,
@@ -241,7 +243,7 @@ def rotate_key(
 def _sharing_options(function: Callable[..., int]) -> Callable[..., int]:
     """The options of `share` and `unshare`."""
     click.option(
-        "--bundle", metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
+        "--bundle", cls=Rare, metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
     )(function)
     click.option("--with", "users", metavar="USER", multiple=True, required=True, help="Crypto user; can be repeated.")(
         function
@@ -275,6 +277,7 @@ def share_keys(
     "unshare",
     "hsmctl key unshare tls-2026 --with web_cu",
     "hsmctl key unshare --filter 'app-*' --with old_cu --dry-run",
+    rare=True,
 )
 @_sharing_options
 @changes

@@ -11,7 +11,7 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -72,6 +72,7 @@ class _New:
     "hsmctl key derive agree-2027 --peer their-public.pem --out shared.bin",
     "hsmctl key derive master --hkdf sha256 --info 'tenant 42' --label tenant-42 --for data",
     "hsmctl key derive master --hkdf sha384 --salt 0a0b0c --info session --bits 384 --out secret.bin",
+    rare=True,
 )
 @click.argument("key", type=Completed("key"))
 @click.option(
@@ -80,7 +81,7 @@ class _New:
     help="Use ECDH with this file: the other party's EC or X25519 public key.",
 )
 @click.option("--hkdf", type=click.Choice(HASHES), help="Use HKDF (RFC 5869) with this hash, from a secret key.")
-@click.option("--salt", metavar="HEX", default="", help="Salt for HKDF. Default: zeros.")
+@click.option("--salt", cls=Rare, metavar="HEX", default="", help="Salt for HKDF. Default: zeros.")
 @click.option("--info", default="", help="Context for HKDF; each value gives a different secret.")
 @click.option(
     "--bits",
@@ -95,13 +96,14 @@ class _New:
     help="Write the secret to this file, unencrypted, mode 0600.",
 )
 @click.option("--label", help="Store the HKDF secret as a key with this label instead of writing it out.")
-@click.option("--id", "key_id", metavar="HEX", help="Id of the new key (CKA_ID). Default: random.")
+@click.option("--id", "key_id", cls=Rare, metavar="HEX", help="Id of the new key (CKA_ID). Default: random.")
 @click.option(
     "--kind", type=click.Choice(["aes", "generic"]), default="aes", show_default=True, help="Type of the new key."
 )
 @click.option(
     "--for",
     "purpose",
+    cls=Rare,
     type=click.Choice([each.value for each in Purpose]),
     help="Purpose of the new key; it permits nothing else.",
 )

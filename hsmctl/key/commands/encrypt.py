@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.file_input import read_parts, time_for
@@ -23,9 +23,13 @@ _FILE = click.Path(dir_okay=False, allow_dash=True)
 
 
 mgf_option = click.option(
-    "--mgf-hash", "mgf", type=click.Choice(HASHES), help="Hash of the mask (MGF1) for OAEP and PSS. Default: --hash."
+    "--mgf-hash",
+    "mgf",
+    cls=Rare,
+    type=click.Choice(HASHES),
+    help="Hash of the mask (MGF1) for OAEP and PSS. Default: --hash.",
 )
-oaep_label_option = click.option("--oaep-label", metavar="HEX", default="", help="Label for RSA-OAEP.")
+oaep_label_option = click.option("--oaep-label", cls=Rare, metavar="HEX", default="", help="Label for RSA-OAEP.")
 
 
 def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -53,6 +57,7 @@ def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
 _OPTIONS = (
     click.option(
         "--local-padding",
+        cls=Rare,
         is_flag=True,
         help="Compute OAEP's padding on this machine, for options that the token refuses.",
     ),
@@ -68,12 +73,14 @@ _OPTIONS = (
     ),
     click.option(
         "--tag-bits",
+        cls=Rare,
         type=click.Choice(["128", "120", "112", "104", "96"]),
         help="Length of the tag of AES-GCM. Default: 128.",
     ),
     click.option(
         "--iv-length",
         "--nonce-length",
+        cls=Rare,
         type=click.IntRange(1, LONGEST_IV),
         metavar="BYTES",
         help="Length of the IV (nonce) of AES-GCM in the file. Default: 12.",
@@ -93,6 +100,7 @@ _OPTIONS = (
     "encrypt",
     "hsmctl key encrypt backup-key dump.sql --algorithm aes-ctr --out dump.sql.enc",
     "hsmctl key encrypt pin-key block.bin --algorithm aes-gcm --aad 01 --out block.enc",
+    rare=True,
 )
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
@@ -114,10 +122,12 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
 
 
-@verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql")
+@verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
-@click.option("--iv", "--nonce", metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it.")
+@click.option(
+    "--iv", "--nonce", cls=Rare, metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
+)
 @_cipher_options
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, how: CipherOptions) -> int:

@@ -10,7 +10,7 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -50,6 +50,7 @@ class KeyMade:
     "hsmctl key generate EC --size P-384 --label tls-2027 --for tls --id 0a01",
     "hsmctl key generate RSA --size 3072 --label code-sign --on hsm-aaaaaaaaaaa",
     "hsmctl key generate GENERIC --size 512 --label webhook --for hmac",
+    aliases=("create",),
 )
 @click.argument(
     "kind", type=click.Choice([kind.value for kind in KeyKind], case_sensitive=False), metavar="AES|RSA|EC|GENERIC|…"
@@ -57,7 +58,7 @@ class KeyMade:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--label", required=True, help="CKA_LABEL, by which people find it.")
 @click.option("--size", help="Length in bits, or the curve of an EC key. Default: 256, 2048 (RSA) or P-256 (EC).")
-@click.option("--id", "key_id", metavar="HEX", help="Id of the new key (CKA_ID). Default: random.")
+@click.option("--id", "key_id", cls=Rare, metavar="HEX", help="Id of the new key (CKA_ID). Default: random.")
 @click.option(
     "--for",
     "purpose",
@@ -67,14 +68,22 @@ class KeyMade:
 @click.option(
     "--attr",
     "named",
+    cls=Rare,
     multiple=True,
     metavar="NAME=BOOL",
     help="Set an attribute; public.NAME sets it on the public key. Can be repeated.",
 )
 @click.option("--extractable", is_flag=True, help="Allow the key to be exported (wrapped).")
-@click.option("--allow-duplicate", is_flag=True, help="Create the key even if its label or id is already in use.")
 @click.option(
-    "--on", "replica", type=Completed("replica"), metavar="HSM", help="HSM or token on which to create the key."
+    "--allow-duplicate", cls=Rare, is_flag=True, help="Create the key even if its label or id is already in use."
+)
+@click.option(
+    "--on",
+    "replica",
+    cls=Rare,
+    type=Completed("replica"),
+    metavar="HSM",
+    help="HSM or token on which to create the key.",
 )
 @timeout_option("30s", "Time limit for the key to appear on every HSM.")
 @break_glass_option

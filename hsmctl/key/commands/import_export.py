@@ -12,7 +12,7 @@ import click
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.secret_prompt import ask
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -84,14 +84,19 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
     for option in (
         break_glass_option,
         click.option(
-            "--allow-duplicate", is_flag=True, help="Import the key even if its label or id is already in use."
+            "--allow-duplicate",
+            cls=Rare,
+            is_flag=True,
+            help="Import the key even if its label or id is already in use.",
         ),
         click.option("--extractable", is_flag=True, help="Allow the key to be exported (wrapped) again."),
-        click.option("--attr", "named", multiple=True, metavar="NAME=BOOL", help="Set an attribute. Can be repeated."),
+        click.option(
+            "--attr", "named", cls=Rare, multiple=True, metavar="NAME=BOOL", help="Set an attribute. Can be repeated."
+        ),
         click.option(
             "--for", "purpose", type=click.Choice(purposes), help="Purpose of the key; it permits nothing else."
         ),
-        click.option("--id", "key_id", metavar="HEX", help="Id of the new key (CKA_ID). Default: random."),
+        click.option("--id", "key_id", cls=Rare, metavar="HEX", help="Id of the new key (CKA_ID). Default: random."),
         click.option("--label", required=True, help="Label of the new key (CKA_LABEL)."),
     ):
         option(call)
@@ -115,11 +120,12 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
 )
 @click.option(
     "--encoding",
+    cls=Rare,
     type=click.Choice(["auto", "raw", "hex", "base64", "text"]),
     default="auto",
     help="How plain bytes are written; text is the line itself, without its end. Default: auto.",
 )
-@click.option("--kid", metavar="ID", default="", help="Key to take from a JWK set.")
+@click.option("--kid", cls=Rare, metavar="ID", default="", help="Key to take from a JWK set.")
 @passphrase_option
 @with_import_options
 @with_token_options

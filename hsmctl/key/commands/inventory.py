@@ -45,6 +45,7 @@ class KeyInventory:
     "hsmctl key inventory -o csv --out keys.csv",
     "hsmctl key inventory -o cyclonedx --out cbom.json",
     formats=(Format.CSV, Format.CYCLONEDX),
+    rare=True,
 )
 @click.option("--out", type=NEW_PATH, help="Output file; must not exist yet.")
 @with_token_options

@@ -9,7 +9,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
@@ -43,6 +43,7 @@ class CertificateWritten:
     "hsmctl key issue root-2027 tls.csr --ca-cert root.pem --days 90 --out tls.pem",
     "hsmctl key issue root-2027 issuing.csr --for ca --out issuing.pem",
     "hsmctl key issue issuing-2027 tls.csr --host www.example.com --chain --out fullchain.pem",
+    rare=True,
 )
 @click.argument("key", type=Completed("key"))
 @click.argument("csr", type=click.Path(dir_okay=False, allow_dash=True))
@@ -69,11 +70,16 @@ class CertificateWritten:
     help="DNS name or IP address. Can be repeated. Default: those of the request.",
 )
 @click.option(
-    "--path-length", type=click.IntRange(0, 255), default=0, help="Levels of CAs allowed below a new CA. Default: 0."
+    "--path-length",
+    cls=Rare,
+    type=click.IntRange(0, 255),
+    default=0,
+    help="Levels of CAs allowed below a new CA. Default: 0.",
 )
 @click.option(
     "--hash",
     "digest",
+    cls=Rare,
     type=click.Choice(["sha256", "sha384", "sha512"]),
     help="Hash for the signature. Default: depends on the CA's key.",
 )

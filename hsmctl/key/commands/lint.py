@@ -14,6 +14,7 @@ from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import brief, counted, counted_of, shell_word, user_names
+from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrapped
 from hsmctl.cli.time_limit import ended_after
@@ -272,12 +273,14 @@ LINT: View[KeyLint] = View(
 @click.option(
     "--max-age",
     "ages",
+    cls=Rare,
     multiple=True,
     metavar="[LABEL=]DAYS",
     help="KY-07: maximum age, for all keys or for LABEL. Default: 1,095 days for signing keys, 730 for others.",
 )
 @click.option(
     "--share-limit",
+    cls=Rare,
     type=click.IntRange(0),
     default=FEW,
     show_default=True,
@@ -285,6 +288,7 @@ LINT: View[KeyLint] = View(
 )
 @click.option(
     "--guarded",
+    cls=Rare,
     multiple=True,
     metavar="LABEL",
     help="KY-09: labels of keys that need approvals, in addition to CA keys.",

@@ -12,7 +12,7 @@ from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
 from hsmctl.cli.output import Format
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
@@ -97,6 +97,7 @@ class KeyShown:
 @click.option("--limit", type=click.IntRange(1), metavar="N", help="Maximum number of keys.")
 @click.option(
     "--sharing",
+    cls=Rare,
     is_flag=True,
     help="Ask cloudhsm-cli for key-references, owners, sharing and quorum values, as -o wide does.",
 )
@@ -118,7 +119,7 @@ def list_keys(
     return session.show(replace(LIST, nothing=_no_match(found, terms)) if found.seen else LIST, found)
 
 
-@verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name")
+@verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name", rare=True)
 @click.argument("terms", nargs=-1, required=True)
 @with_token_options
 def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> int:

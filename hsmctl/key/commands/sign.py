@@ -15,7 +15,7 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, write_output
 from hsmctl.base.text_format import clipped
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -72,12 +72,13 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
         click.option(
             "--salt-length",
             "salt",
+            cls=Rare,
             metavar="BYTES",
             default="",
             help="Salt of RSA-PSS: a number, digest, max, or to verify auto. Default: digest.",
         ),
         click.option("--der", is_flag=True, help="Use ASN.1 for ECDSA signatures, like OpenSSL."),
-        click.option("--prehashed", is_flag=True, help="FILE holds the digest, raw or in hex, not the data."),
+        click.option("--prehashed", cls=Rare, is_flag=True, help="FILE holds the digest, raw or in hex, not the data."),
         click.option(
             "--hash", "digest", type=click.Choice(HASHES), default="sha256", show_default=True, help="Hash algorithm."
         ),
@@ -109,7 +110,12 @@ def sign_file(
     return _sign(session, choice, key, file, out, options)
 
 
-@verb("mac", "hsmctl key mac webhook message.json", "hsmctl key mac pin-block --algorithm cmac block.bin -o name")
+@verb(
+    "mac",
+    "hsmctl key mac webhook message.json",
+    "hsmctl key mac pin-block --algorithm cmac block.bin -o name",
+    rare=True,
+)
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=NEW_PATH, help="Write the MAC to this file.")

@@ -52,6 +52,7 @@ _algorithm_option = click.option(
     "wrap",
     "hsmctl key wrap data-2027 --by backup-kek --out data-2027.wrapped",
     "hsmctl key wrap tls-2027 --by partner --algorithm rsa-aes --out tls.wrapped",
+    rare=True,
 )
 @click.argument("key", type=Completed("key"))
 @click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Wrapping key.")
@@ -87,7 +88,9 @@ def wrap_key(
     return session.show(WRAPPED, write_file(key, algorithm, out, made, secret=True))
 
 
-@verb("unwrap", "hsmctl key unwrap data-2027.wrapped --by backup-kek --kind aes --label data-2027 --for data")
+@verb(
+    "unwrap", "hsmctl key unwrap data-2027.wrapped --by backup-kek --kind aes --label data-2027 --for data", rare=True
+)
 @click.argument("file", type=_FILE)
 @click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Unwrapping key.")
 @click.option("--kind", type=click.Choice(_UNWRAPPED), required=True, help="Type of the wrapped key.")

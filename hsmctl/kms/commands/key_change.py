@@ -14,7 +14,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import read_text
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
@@ -42,9 +42,10 @@ def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
         return function(*values, new=new, **named)
 
     for option in (
-        click.option("--tag", metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated."),
+        click.option("--tag", cls=Rare, metavar="NAME=VALUE", multiple=True, help="Tag; can be repeated."),
         click.option(
             "--policy",
+            cls=Rare,
             metavar="FILE",
             default="",
             help="Key policy; it or IAM must allow you kms:PutKeyPolicy. Default: IAM decides who has access.",

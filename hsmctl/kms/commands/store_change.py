@@ -8,7 +8,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.kms.commands.options import admin_access, ca_option, client_option, run_waived, store_argument, waiver
@@ -18,6 +18,7 @@ from hsmctl.kms.stores import KeyStores
 
 _ask_password = click.option(
     "--ask-password",
+    cls=Rare,
     is_flag=True,
     help="Use the current password of kmsuser, typed or from the context; no admin logs in.",
 )

@@ -91,6 +91,7 @@ def inject_fault(
     "net",
     "hsmctl lab fault net zone-detached --hsm hsm-aaaaaaaaaaa",
     "hsmctl lab fault net tunnels --heal 10m",
+    rare=True,
 )
 @click.argument("name", type=Completed("fault"))
 @click.option("--hsm", type=Completed("hsm"), metavar="ID", help="HSM to affect. Default: all, if the fault allows it.")

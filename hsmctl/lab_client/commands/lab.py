@@ -12,6 +12,7 @@ from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import counted
+from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import Noun, verb
@@ -46,7 +47,7 @@ class LabReport:
     client_host: LabClientHost | None
 
 
-@verb("down", "hsmctl lab down")
+@verb("down", "hsmctl lab down", aliases=("stop",))
 def down(session: Session) -> int:
     """Stop the lab and keep its state."""
     session.without_context.use(LabRunner).down()
@@ -70,7 +71,7 @@ def env(session: Session) -> int:
     return session.show_local(ENV, found.env, ContextKind.LAB)
 
 
-@verb("reset", "hsmctl lab reset --yes")
+@verb("reset", "hsmctl lab reset --yes", aliases=("destroy",))
 @click.option("--yes", is_flag=True, help="Confirm: all keys of the lab are deleted.")
 def reset(session: Session, *, yes: bool) -> int:
     """Stop the lab and delete its folder."""
@@ -81,16 +82,20 @@ def reset(session: Session, *, yes: bool) -> int:
     return ExitCode.OK
 
 
-@verb("logs", "hsmctl lab logs")
+@verb("logs", "hsmctl lab logs", rare=True)
 def logs(session: Session) -> int:
     """Print the log of the lab's supervisor and HSMs."""
     return session.show_local(LOGS, tuple(session.without_context.use(LabRunner).logs()), ContextKind.LAB)
 
 
-@verb("clone-for", 'eval "$(hsmctl lab clone-for nginx)"', "hsmctl lab clone-for nginx --out /srv/hsm -o json")
+@verb(
+    "clone-for", 'eval "$(hsmctl lab clone-for nginx)"', "hsmctl lab clone-for nginx --out /srv/hsm -o json", rare=True
+)
 @click.argument("name")
 @click.option("--out", metavar="FOLDER", help="Folder for the copy. Default: in the lab's folder.")
-@click.option("--owner", metavar="USER", default="", help="Account that runs the program; needs --out and root.")
+@click.option(
+    "--owner", cls=Rare, metavar="USER", default="", help="Account that runs the program; needs --out and root."
+)
 def clone_for(session: Session, name: str, out: str | None, owner: str) -> int:
     """Copy the lab's keys for another program, such as nginx, and print the variables it needs.
 

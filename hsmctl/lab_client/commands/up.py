@@ -9,6 +9,7 @@ from click.core import ParameterSource
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
+from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import LONG, verb
@@ -46,6 +47,7 @@ class LabUp:
     "hsmctl lab up --mode NON_FIPS",
     limit=LONG,
     repeats=True,
+    aliases=("start",),
 )
 @click.option("--hsms", type=click.IntRange(1, 32), default=3, show_default=True, help="Number of HSMs.")
 @click.option(
@@ -57,7 +59,7 @@ class LabUp:
     show_default=True,
     help="Number of Availability Zones.",
 )
-@click.option("--type", "hsm_type", default="hsm2m.medium", show_default=True, help="HSM type.")
+@click.option("--type", "hsm_type", cls=Rare, default="hsm2m.medium", show_default=True, help="HSM type.")
 @click.option(
     "--mode",
     type=click.Choice(["FIPS", "NON_FIPS"], case_sensitive=False),
@@ -66,7 +68,12 @@ class LabUp:
     help="Mode of the cluster.",
 )
 @click.option(
-    "--delay", type=Seconds(), default="0", show_default=True, help="Time each cluster or HSM state change takes."
+    "--delay",
+    cls=Rare,
+    type=Seconds(),
+    default="0",
+    show_default=True,
+    help="Time each cluster or HSM state change takes.",
 )
 @click.option("--seed-keys", type=click.IntRange(0), default=200, show_default=True, help="Number of keys to create.")
 @click.option(

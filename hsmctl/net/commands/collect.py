@@ -62,6 +62,7 @@ class NetCollected:
     "collect",
     "hsmctl -c prod net collect --out net.json --client i-0a1b2c3d4e5f60718",
     "hsmctl -c prod net collect --out net.json cluster-a2b3c4d5e6f --client 192.168.0.0/16 --exposure",
+    rare=True,
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @ask.client_option

@@ -15,7 +15,7 @@ from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.view import View
 from hsmctl.host.rules.probe import PORTS
@@ -55,17 +55,18 @@ client_option = click.option(
 )
 snapshot_option = click.option(
     "--from-snapshot",
+    cls=Rare,
     metavar="FILE",
     type=click.Path(path_type=Path),
     help="Read this snapshot file instead of asking AWS.",
 )
 port_option = click.option(
-    "--port", "ports", type=PortsType(), metavar="PORTS", help="HSM port or ports, such as 2223-2225."
+    "--port", "ports", cls=Rare, type=PortsType(), metavar="PORTS", help="HSM port or ports, such as 2223-2225."
 )
 family_option = click.option(
-    "--family", type=click.Choice(["4", "6", "both"]), help="Address family: IPv4, IPv6 or both."
+    "--family", cls=Rare, type=click.Choice(["4", "6", "both"]), help="Address family: IPv4, IPv6 or both."
 )
-fresh_option = click.option("--fresh", is_flag=True, help="Ignore cached answers.")
+fresh_option = click.option("--fresh", cls=Rare, is_flag=True, help="Ignore cached answers.")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

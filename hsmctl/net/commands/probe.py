@@ -13,7 +13,7 @@ from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import REACHES, Mark
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
 from hsmctl.cli.verb import verb
@@ -240,6 +240,7 @@ _PairKey = tuple[str, str, int, int]
 @ask.port_option
 @click.option(
     "--method",
+    cls=Rare,
     type=click.Choice([str(method) for method in ProbeMethod]),
     default=str(ProbeMethod.CHANNEL),
     show_default=True,

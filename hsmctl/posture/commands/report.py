@@ -130,6 +130,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
     "hsmctl posture verify report.html",
     "hsmctl posture verify report.html --key signer.pem",
     checks=True,
+    rare=True,
 )
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--key", metavar="FILE", type=click.Path(path_type=Path), help="Public key. Default: FILE.pem.")

@@ -16,7 +16,7 @@ from hsmctl.base.text_format import instant
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
@@ -37,9 +37,15 @@ _FILE = click.Path(path_type=Path)
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--backup", metavar="BACKUP", help="Backup to restore. Default: the newest.")
-@click.option("--manifest", metavar="FILE", type=_FILE, help="Manifest. Default: the last one before the backup.")
 @click.option(
-    "--signer", metavar="FILE", type=_FILE, help="Public key of the manifest, if the journal does not know it."
+    "--manifest", cls=Rare, metavar="FILE", type=_FILE, help="Manifest. Default: the last one before the backup."
+)
+@click.option(
+    "--signer",
+    cls=Rare,
+    metavar="FILE",
+    type=_FILE,
+    help="Public key of the manifest, if the journal does not know it.",
 )
 @click.option(
     "--client",
@@ -47,7 +53,9 @@ _FILE = click.Path(path_type=Path)
     metavar="NAME",
     help="Client host that reads the keys. Default: the first that answers.",
 )
-@click.option("--subnet", metavar="ID", help="Subnet of the temporary cluster. Default: one of the cluster's.")
+@click.option(
+    "--subnet", cls=Rare, metavar="ID", help="Subnet of the temporary cluster. Default: one of the cluster's."
+)
 @changes
 def drill(
     session: Session,

@@ -125,6 +125,7 @@ def manifest(
     "clean",
     "hsmctl -c prod recovery clean --dry-run",
     "hsmctl -c prod recovery clean cluster-z9y8x7w6v5u --confirm 7w6v5u",
+    rare=True,
 )
 @click.argument("temporary", required=False)
 @changes

@@ -8,7 +8,7 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, TimeLimit
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, TimeLimit
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
@@ -46,6 +46,7 @@ def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -
 )
 @click.option(
     "--via",
+    cls=Rare,
     type=click.Choice(["control", "login"]),
     help="Evidence about keys: AWS's counts (control), plus a crypto user (login). Default: login, or each lab HSM.",
 )

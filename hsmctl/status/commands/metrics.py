@@ -19,7 +19,7 @@ import click
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.text_format import counted
-from hsmctl.cli.parameters import OutputPath, timeout_option
+from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
@@ -66,22 +66,25 @@ class MetricsWritten:
 @click.option("--listen", metavar="ADDRESS:PORT", default=ADDRESS, show_default=True, help="Address to listen on.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
 @timeout_option("30s", "Time limit of a collection.")
-@click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
+@click.option(
+    "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
+)
 @HOST
 @REGIONS
 @CONTEXTS
-@click.option("--count", type=click.IntRange(min=1), help="Stop after this many collections.")
-@click.option("--probe-only", is_flag=True, help="Read only the clusters that are asked for at /probe.")
+@click.option("--count", cls=Rare, type=click.IntRange(min=1), help="Stop after this many collections.")
+@click.option("--probe-only", cls=Rare, is_flag=True, help="Read only the clusters that are asked for at /probe.")
 @EXPORTERS
 @click.option(
     "--rate",
+    cls=Rare,
     type=click.IntRange(1, 1000),
     default=RATE,
     show_default=True,
     help="Requests a second for probes, to each service of an account and region, from all exporters together.",
 )
 @click.option(
-    "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True, help="Log format."
+    "--log-format", cls=Rare, type=click.Choice(["text", "json"]), default="text", show_default=True, help="Log format."
 )
 def serve_metrics(
     session: Session,
@@ -129,7 +132,9 @@ def serve_metrics(
 )
 @click.argument("out", metavar="FILE", type=OutputPath(METRICS_FILE, dir_okay=False))
 @timeout_option("30s", "Time limit; what is missing then is unknown.")
-@click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
+@click.option(
+    "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
+)
 @HOST
 @REGIONS
 @CONTEXTS

@@ -11,7 +11,7 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.cli.parameters import OutputPath
+from hsmctl.cli.parameters import OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import View
@@ -54,7 +54,9 @@ class MonitoringFile:
 
 
 @verb("rules", "hsmctl metrics rules", "hsmctl metrics rules --runbook https://wiki.example.com/hsm --out hsmctl.yml")
-@click.option("--runbook", metavar="URL", help="Your copy of `hsmctl help runbook`. Default: the exporter's /runbook.")
+@click.option(
+    "--runbook", cls=Rare, metavar="URL", help="Your copy of `hsmctl help runbook`. Default: the exporter's /runbook."
+)
 @OUT
 def print_rules(session: Session, runbook: str | None, out: Path | None) -> int:
     """Print alert rules for Prometheus, each with a link to its runbook."""
@@ -72,7 +74,7 @@ def print_dashboard(session: Session, out: Path | None) -> int:
     return show_file(session, indented(dashboard()) + "\n", out)
 
 
-@verb("container", "hsmctl metrics container --out Containerfile")
+@verb("container", "hsmctl metrics container --out Containerfile", rare=True)
 @OUT
 def print_container(session: Session, out: Path | None) -> int:
     """Print a container file for an exporter that runs as nobody."""

@@ -15,7 +15,7 @@ from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import GRADES, Mark
 from hsmctl.base.text_format import age, counted
-from hsmctl.cli.parameters import Completed, timeout_option
+from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
@@ -408,9 +408,11 @@ HOST = click.option("--host", is_flag=True, help="Also read users, quorum and tr
     checks=True,
 )
 @click.argument("clusters", type=Completed("cluster"), nargs=-1, metavar="[CLUSTER]...")
-@click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
+@click.option(
+    "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
+)
 @HOST
-@click.option("--no-reach", is_flag=True, help="Do not check whether clients reach the HSMs.")
+@click.option("--no-reach", cls=Rare, is_flag=True, help="Do not check whether clients reach the HSMs.")
 @click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
 @click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="Contexts to check.")
 @timeout_option("20s", "Time limit; what is missing then is unknown.")

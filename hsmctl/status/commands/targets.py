@@ -12,7 +12,7 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.settings import Settings
-from hsmctl.cli.parameters import Completed, timeout_option
+from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.verb import verb
 from hsmctl.status.batch_reader import BatchReader
@@ -30,7 +30,10 @@ _BACKUP_PAGES = 4
 REGIONS = click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
 CONTEXTS = click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="Contexts to check.")
 EXPORTERS = click.option(
-    "--exporters", metavar="HOST:PORT,…", help="All exporters that share the clusters, as Prometheus reaches them."
+    "--exporters",
+    cls=Rare,
+    metavar="HOST:PORT,…",
+    help="All exporters that share the clusters, as Prometheus reaches them.",
 )
 
 
@@ -38,6 +41,7 @@ EXPORTERS = click.option(
     "targets",
     "hsmctl -c prod metrics targets",
     "hsmctl -c prod metrics targets --regions all --exporters mon1:9555,mon2:9555 --out hsmctl.json",
+    rare=True,
 )
 @REGIONS
 @CONTEXTS

@@ -32,7 +32,7 @@ class SyncCanary:
     """Test keys that could not be destroyed; the next run tries again."""
 
 
-@verb("canary", "hsmctl --lab sync canary", "hsmctl --lab sync canary --count 3 -o nagios", checks=True)
+@verb("canary", "hsmctl --lab sync canary", "hsmctl --lab sync canary --count 3 -o nagios", checks=True, rare=True)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--count", type=click.IntRange(1, MAX_KEYS), default=1, show_default=True, help="Number of test keys.")
 @timeout_option("30s", "Time limit for each key; destroying it has 30s more.")

@@ -14,7 +14,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import brief, counted, shell_word, some
-from hsmctl.cli.parameters import Completed, timeout_option
+from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
@@ -126,7 +126,9 @@ class SyncDiff:
 @click.argument("second", type=Completed("replica"))
 @timeout_option("10s")
 @click.option("--deep", is_flag=True, help="Compare each key by using it once on both sides.")
-@click.option("--yes", is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names.")
+@click.option(
+    "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
+)
 def diff_sync(session: Session, first: str, second: str, deadline: float, *, deep: bool, yes: bool) -> int:
     """Compare the keys of two replicas, tokens or clusters.
 

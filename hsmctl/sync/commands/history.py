@@ -85,7 +85,7 @@ def show_history(session: Session, scope: str | None, since: str) -> int:
     return session.show_local(HISTORY, tuple(map(_check, _checks(session, scope, since))))
 
 
-@verb("report", "hsmctl sync report", "hsmctl sync report --since 30d -o json")
+@verb("report", "hsmctl sync report", "hsmctl sync report --since 30d -o json", rare=True)
 @click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def report_history(session: Session, scope: str | None, since: str) -> int:

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from hsmctl.base.errors import Unreachable
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
@@ -35,6 +35,7 @@ from hsmctl.sync.rules.comparison import Report
 @click.option(
     "--replica",
     "names",
+    cls=Rare,
     type=Completed("replica"),
     metavar="NAME|NAME=ADDRESS",
     multiple=True,
@@ -51,15 +52,17 @@ from hsmctl.sync.rules.comparison import Report
 )
 @timeout_option("10s", show_default="10s; 3m if a client host is asked")
 @click.option("--deep", is_flag=True, help="Prove each key by using it once.")
-@click.option("--yes", is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names.")
-@click.option("--require", type=click.Choice(["proved"]), help="Exit 6 if keys agree but are not all proved.")
-@click.option("--require-scope", type=click.Choice(["full"]), help="Exit 6 if some objects were not visible.")
-@click.option("--min-copies", type=click.IntRange(min=1), help="Exit 1 if a key is on fewer replicas.")
 @click.option(
-    "--baseline", "then", metavar="FILE", type=click.Path(path_type=Path), help="Also compare with this file."
+    "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
+)
+@click.option("--require", cls=Rare, type=click.Choice(["proved"]), help="Exit 6 if keys agree but are not all proved.")
+@click.option("--require-scope", cls=Rare, type=click.Choice(["full"]), help="Exit 6 if some objects were not visible.")
+@click.option("--min-copies", cls=Rare, type=click.IntRange(min=1), help="Exit 1 if a key is on fewer replicas.")
+@click.option(
+    "--baseline", "then", cls=Rare, metavar="FILE", type=click.Path(path_type=Path), help="Also compare with this file."
 )
 @click.option(
-    "--save-baseline", "keep", metavar="FILE", type=OutputPath(BASELINE_FILE), help="Save the keys to a file."
+    "--save-baseline", "keep", cls=Rare, metavar="FILE", type=OutputPath(BASELINE_FILE), help="Save the keys to a file."
 )
 def check_sync(
     session: Session,

@@ -16,7 +16,7 @@ from hsmctl.base.marks import CELLS, VERDICTS, Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
@@ -98,6 +98,7 @@ class ChangeRow:
 @click.option(
     "--replica",
     "names",
+    cls=Rare,
     type=Completed("replica"),
     metavar="NAME",
     multiple=True,
