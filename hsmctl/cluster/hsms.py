@@ -66,12 +66,8 @@ class Hsms(Service):
             Conflict: the cluster's state or subnets do not allow it.
         """
         check_may_add(cluster, zones)
-        return self._plan_adding(cluster, len(zones), self._adding(cluster, zones, waivers))
-
-    def plan_add_together(self, cluster: Cluster, zones: Sequence[str]) -> Plan:
-        """Add all HSMs at once, whatever the health of the others. For the lab: see `add_steps`."""
-        check_may_add(cluster, zones)
-        return self._plan_adding(cluster, len(zones), add_steps(cluster, zones, together=True))
+        title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
+        return self._plan(title, cluster, self._adding(cluster, zones, waivers), joining=len(zones))
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
         """Delete these HSMs, given by id or IP address, one after the other.
@@ -144,9 +140,6 @@ class Hsms(Service):
             ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
             CHECK_ADDRESSES: Runner(self._check_clients),
         }
-
-    def _plan_adding(self, cluster: Cluster, number: int, steps: tuple[Step, ...]) -> Plan:
-        return self._plan(f"add {counted(number, 'HSM')} to {cluster.cluster_id}", cluster, steps, joining=number)
 
     def _adding(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
         """A client finds new HSMs through one that it knows; after a time without HSMs it may know none."""

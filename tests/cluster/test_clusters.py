@@ -63,7 +63,7 @@ class Region:
         return self.connection.use(Clusters).plan_create_unchecked(wanted)
 
     def plan_add(self, number: int) -> Plan:
-        return self.connection.use(Hsms).plan_add_together(self.account.only(None), world.ZONES[:number])
+        return self.connection.use(Hsms).plan_add(self.account.only(None), world.ZONES[:number], {})
 
     def apply(self, plan: Plan) -> Iterator[Event]:
         return self.connection.operations.apply(plan, self.connection.use(ClusterSteps).playbook())
@@ -94,13 +94,12 @@ def test_a_cluster_is_created_and_waited_for() -> None:
     assert "cloudhsm:CreateCluster" in plan.permissions
 
 
-def test_hsms_are_created_one_after_the_other_or_together(tmp_path: Path) -> None:
+def test_hsms_are_created_one_after_the_other(tmp_path: Path) -> None:
     connection = world.World().hsmctl(folder=tmp_path)
     cluster, hsms = connection.account.only(None), connection.use(Hsms)
-    one_by_one, together = hsms.plan_add(cluster, world.ZONES[:2], {}), hsms.plan_add_together(cluster, world.ZONES[:2])
+    one_by_one = hsms.plan_add(cluster, world.ZONES[:2], {})
 
     assert [step.action for step in one_by_one.steps] == [ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM] * 2
-    assert [step.action for step in together.steps] == [ClusterAction.CREATE_HSM] * 2 + [ClusterAction.WAIT_HSM] * 2
     done(connection.operations.apply(one_by_one, connection.use(ClusterSteps).playbook()))
     assert len(connection.account.only(None).active_hsms) == 5
 

@@ -63,23 +63,18 @@ class HsmDeletion(Inputs):
     address: str | None = None
 
 
-def add_steps(
-    cluster: Cluster, zones: Sequence[str], preconditions: tuple[Precondition, ...] = (), *, together: bool = False
-) -> tuple[Step, ...]:
+def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Precondition, ...] = ()) -> tuple[Step, ...]:
     """Steps that create an HSM in each of `zones`; a zone can be repeated.
 
-    With `together` all are created first and waited for afterwards. The default is one at a time, because it is
-    UNCONFIRMED whether AWS accepts a second CreateHsm while one is in progress.
+    They are created one at a time, because it is UNCONFIRMED whether AWS accepts a second CreateHsm meanwhile.
     """
     counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
-    pairs = []
+    steps: list[Step] = []
     for index, zone in enumerate(zones):
         counts[zone] += 1
         create = create_step(cluster, zone, counts[zone], f"hsm_{index}", preconditions)
-        pairs.append((create, wait_step(zone, counts[zone], f"hsm_{index}")))
-    if together:
-        return (*(create for create, _ in pairs), *(wait for _, wait in pairs))
-    return tuple(step for pair in pairs for step in pair)
+        steps += (create, wait_step(zone, counts[zone], f"hsm_{index}"))
+    return tuple(steps)
 
 
 def create_step(
