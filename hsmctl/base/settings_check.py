@@ -44,6 +44,8 @@ def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Itera
     for place, root in enumerate(context.hardware_roots):
         yield from _file(f"hardware_roots[{place}]", root)
     yield from _source("password", context.password)
+    for user, source in context.passwords.items():
+        yield from _source(f"passwords.{user}", source)
     hosts = [client.name for client in context.clients]
     for place, token in enumerate(context.tokens):
         yield from (found._replace(key=f"tokens[{place}].{found.key}") for found in _token(token, hosts))
