@@ -21,6 +21,7 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
+from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -302,7 +303,7 @@ class ClientSetups(Service):
         """
         state = self.connection.clients.look(host)
         if state.locked:
-            fix = "set sudo = true for this client in the context, and allow it in sudoers without a password"
+            fix = ALLOW_SUDO
             raise Denied(f"the CloudHSM client of {host}", state.locked, fix)
         return state
 

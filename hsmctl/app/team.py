@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted, instant
 from hsmctl.connection import Service
 from hsmctl.state.io.journal_file import DAMAGE_ACCEPTED
@@ -122,7 +123,7 @@ class Team(Service):
     @property
     def _shared(self) -> SharedState:
         if isinstance(self.connection.state, LocalState):
-            hint = 'set state = "s3://BUCKET/PREFIX" in the context: hsmctl help team'
+            hint = toml_hint("name a bucket (see hsmctl help team)", "state")
             raise Conflict("no shared state", "locks, holds and the journal are on this machine only", hint)
         return self.connection.state
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Source, SourceKind, parse_source
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings_hints import ENTRIES, toml_hint
 
 if TYPE_CHECKING:
     from hsmctl.base.settings_entries import ClientEntry, TokenEntry
@@ -54,8 +55,20 @@ def nearest(word: str, known: Iterable[str]) -> str:
 def table(raw: object, what: str, _: Path) -> dict[str, object]:
     """The value, if it is a table."""
     if not isinstance(raw, dict):
-        raise UsageError(what, "not a table", f"[{what.rpartition(' ')[2]}]")
+        raise UsageError(what, "not a table", _example(what))
     return raw
+
+
+def _example(what: str) -> str:
+    """A hint with the TOML for the key of this full name, such as `FILE: context.prod.clients[0].port`."""
+    name, says = re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1], "for example"
+    if found := re.fullmatch(r"ui(?:\.(theme|keys).*)?", name):
+        return toml_hint(says, found[1] or "theme", table="ui")
+    if found := re.fullmatch(rf"context\.(.+?)\.({'|'.join(ENTRIES)})(?:\[\d+\](?:\.(\w+).*)?)?", name):
+        return toml_hint(says, *filter(None, [found[3]]), table=found[2], context=found[1])
+    if found := re.fullmatch(rf"context\.(.+?)\.({'|'.join(_KEYS)})\b.*", name):
+        return toml_hint(says, found[2], context=found[1])
+    return toml_hint(says, "region", context=name.partition(".")[2] or "prod")
 
 
 def _tokens(raw: object, what: str, path: Path) -> tuple[TokenEntry, ...]:
@@ -74,13 +87,13 @@ def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
     for place, row in enumerate(rows):
         elsewhere = row.get("host") or row.get("exec") or row.get("source")
         if "exec" in row and not (row["exec"] and row["exec"][0] and "\0" not in "".join(row["exec"])):
-            raise UsageError(f"{what}[{place}].exec", "not a command", 'exec = ["kubectl", "exec", "-i", "POD", "--"]')
+            raise UsageError(f"{what}[{place}].exec", "not a command", _example(f"{what}[{place}].exec"))
         if "exec" in row and (ssh := [key for key in ("host", "user", "port") if key in row]):
             raise UsageError(f"{what}[{place}].exec", f"{ssh[0]} is for SSH, which exec replaces", "remove one of them")
         if row["name"] == _THIS_MACHINE and elsewhere:
             raise UsageError(f"{what}[{place}].name", "local is this machine", "use another name")
         if row["name"] != _THIS_MACHINE and not elsewhere:
-            raise UsageError(f"{what}[{place}]", "needs host, exec or source", 'host = "…"')
+            raise UsageError(f"{what}[{place}]", "needs host, exec or source", _example(f"{what}[{place}].host"))
     return tuple(ClientEntry(**row) for row in rows)
 
 
@@ -107,7 +120,7 @@ def _refuse_missing(rows: Iterable[Mapping[str, object]], what: str, *needed: st
     for place, row in enumerate(rows):
         for key in needed:
             if not row.get(key):
-                raise UsageError(f"{what}[{place}].{key}", "missing", f'{key} = "…"')
+                raise UsageError(f"{what}[{place}].{key}", "missing", _example(f"{what}[{place}].{key}"))
 
 
 def _values(table: Mapping[str, object], keys: Mapping[str, _Parser], what: str, path: Path) -> dict[str, Any]:
@@ -117,13 +130,13 @@ def _values(table: Mapping[str, object], keys: Mapping[str, _Parser], what: str,
 
 def _list(raw: object, what: str) -> list[object]:
     if not isinstance(raw, list):
-        raise UsageError(what, "not a list", 'write ["…", "…"]')
+        raise UsageError(what, "not a list", _example(what))
     return raw
 
 
 def _string(raw: object, what: str, _: Path) -> str:
     if not isinstance(raw, str):
-        raise UsageError(what, "not a string", "write it in quotes")
+        raise UsageError(what, "not a string", _example(what))
     return raw
 
 
@@ -137,26 +150,26 @@ def _string_map(raw: object, what: str, path: Path) -> Mapping[str, str]:
 
 def _port(raw: object, what: str, _: Path) -> int:
     if isinstance(raw, bool) or not isinstance(raw, int) or not 0 < raw < 65536:
-        raise UsageError(what, "not a TCP port", "write 22, without quotes")
+        raise UsageError(what, "not a TCP port", _example(what))
     return raw
 
 
 def _slot(raw: object, what: str, _: Path) -> int:
     if isinstance(raw, bool) or not isinstance(raw, int) or raw < 0:
-        raise UsageError(what, "not a slot", "write 0, without quotes")
+        raise UsageError(what, "not a slot", _example(what))
     return raw
 
 
 def _flag(raw: object, what: str, _: Path) -> bool:
     if not isinstance(raw, bool):
-        raise UsageError(what, "not true or false", "write true or false, without quotes")
+        raise UsageError(what, "not true or false", _example(what))
     return raw
 
 
 def _price(raw: object, what: str, _: Path) -> Decimal:
     amount = Decimal(raw) if isinstance(raw, int | Decimal) and not isinstance(raw, bool) else Decimal("nan")
     if not amount.is_finite() or not 0 <= amount < 1_000_000:
-        raise UsageError(what, "not an amount", "write 1.60, without quotes: USD per HSM and hour")
+        raise UsageError(what, "not an amount in USD per HSM and hour", _example(what))
     return amount
 
 
@@ -165,12 +178,12 @@ def _date(raw: object, what: str, _: Path) -> date:
     try:
         return raw if type(raw) is date else date.fromisoformat(str(raw))
     except ValueError as error:
-        raise UsageError(what, "not a date", "write 2027-03-31") from error
+        raise UsageError(what, "not a date", _example(what)) from error
 
 
 def _account(raw: object, what: str, path: Path) -> str:
     if not re.fullmatch(r"\d{12}", _string(raw, what, path)):
-        raise UsageError(what, "not an account id", "twelve digits in quotes")
+        raise UsageError(what, "not an account id of twelve digits", _example(what))
     return str(raw)
 
 

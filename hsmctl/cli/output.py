@@ -19,6 +19,7 @@ from typing import BinaryIO, TextIO, TypeVar, assert_never
 
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.text_format import clipped, printable
 from hsmctl.cli.view import Check, Level, Origin, Page, View
 
@@ -60,6 +61,8 @@ class Output:
     service: str = "HSMCTL"
     """The service name in a Nagios line."""
     colour: bool = True
+    context: str = ""
+    """The name of the chosen context, for hints."""
 
     def check(self, *, may_check: bool) -> None:
         """Refuse a format or query that does not fit the command, before anything is done.
@@ -159,7 +162,9 @@ class Output:
             return code
         self.say(clipped(f"hsmctl: {error}"))
         if error.hint:
-            self.say(f"hint: {error.hint}")
+            first, *toml = hint_lines(error.hint, self.context)
+            for line in (f"hint: {first}", *toml):
+                self.say(line)
         return code
 
     @property

@@ -12,6 +12,7 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import ContextKind, Flags, Settings
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.settings_loader import LAB, chosen, folders, load
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _NAMING = 30.0
 """Default time limit, in seconds, for finding a cluster by its name."""
-_IN_CONTEXT = 'set its source in the context: password = { file = "…" }'
+_IN_CONTEXT = toml_hint("say where it is stored, beside the user's name", 'password = { file = "…" }')
 ALL = "all"
 """Means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
@@ -77,7 +78,9 @@ class Session:
             UsageError: the configuration or the options are invalid.
             Conflict: the lab was chosen and does not exist.
         """
-        return self.connected(load(self.flags, self.environ))
+        connection = self.connected(load(self.flags, self.environ))
+        self.out.context = connection.context.name
+        return connection
 
     def elsewhere(self, context: str) -> Connection:
         """The connection for another context, for commands that read several contexts.
@@ -277,7 +280,9 @@ class Session:
             return _IN_CONTEXT
         if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
             return AT_TERMINAL
-        return f'{AT_TERMINAL}, or add to the context: passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
+        return toml_hint(
+            f"{AT_TERMINAL}, or say where it is stored", f'passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
+        )
 
 
 def split_names(text: str | None) -> list[str]:

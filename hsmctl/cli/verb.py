@@ -45,7 +45,7 @@ Command = Callable[Concatenate[Session, P], int]
 _SHARED_TITLE = "Options of every command"
 _WHOLE = 1_000
 """More characters than any first sentence has."""
-_SYNONYMS = {"describe": "show", "ls": "list"}
+_SYNONYMS = {"describe": "show", "ls": "list", "create": "generate"}
 """Verbs that every noun also understands, unless it has one of this name."""
 _UNUSED_WAY = "hsmctl.unused_way"
 """The key in the context of click for the parameter that a command line does not use."""
@@ -131,7 +131,7 @@ class Noun(click.Group):
 
     def get_command(self, ctx: click.Context | None, cmd_name: str) -> Verb | Noun | None:
         """The verb, imported if necessary; None if there is no such verb."""
-        if cmd_name in _SYNONYMS and cmd_name not in self.list_commands(ctx):
+        if cmd_name in _SYNONYMS and cmd_name not in (*self.list_commands(ctx), *self._aliases):
             cmd_name = _SYNONYMS[cmd_name]
         if cmd_name in self._later and cmd_name not in self.commands:
             found = import_module(self._later[cmd_name]).verbs
@@ -140,8 +140,9 @@ class Noun(click.Group):
         return command if isinstance(command, Verb | Noun) else None
 
     @property
-    def _aliases(self) -> dict[str, Verb | Noun]:
-        return {alias: verb for verb in self.verbs for alias in verb.aliases}
+    def _aliases(self) -> dict[str, Verb]:
+        """The aliases of the verbs that are not imported `later`."""
+        return {alias: verb for verb in self.commands.values() if isinstance(verb, Verb) for alias in verb.aliases}
 
     @property
     def verbs(self) -> list[Verb | Noun]:

@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState, HsmState, called, is_id
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER, ALLOW_SUDO, SET_HARDWARE_ROOTS
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan, Precondition
@@ -194,7 +195,7 @@ class ClusterUp(Service):
         """The first admin, and the other users that the cluster may lack."""
         passwords, context, fresh = self.use(Passwords), self.context, needs_activation(cluster)
         if not context.user or context.password is None:
-            fix = 'add user = "app" and password = { secretsmanager = "hsm/app" } to the context'
+            fix = ADD_CRYPTO_USER
             raise UsageError("no crypto user", f"context {context.name} does not name one with its password", fix)
         name, second = check_name(context.user), check_name(request.second_admin)
         first = passwords.place(FIRST_ADMIN, request.sink)
@@ -266,7 +267,7 @@ class ClusterUp(Service):
         if "skip" not in request.identity:
             verifier = self.use(HardwareRoots).verifier(request.identity)
             if verifier is None:
-                fix = "--aws-root FILE --manufacturer-root FILE, or hardware_roots in the context"
+                fix = SET_HARDWARE_ROOTS
                 raise UsageError("the hardware cannot be verified", "no root certificates", fix)
             if request.identity or not self.connection.in_lab:  # the lab makes its roots with its first HSM
                 verifier.check_roots()
@@ -342,7 +343,7 @@ def _client_checks(state: ClientState, cluster: Cluster) -> Iterator[Preconditio
         problem=f"the CloudHSM client of {host} cannot be changed",
         holds=not state.locked,
         why=state.locked,
-        fix="set sudo = true for this client in the context, and allow it in sudoers without a password",
+        fix=ALLOW_SUDO,
     )
     other = "list another client host first in the context"
     yield Precondition(

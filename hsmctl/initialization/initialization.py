@@ -9,6 +9,7 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, until
+from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
@@ -89,7 +90,7 @@ class Initializations(Service):
             return self._remember(updated, "identity UNVERIFIED", reason=skip)
         hardware = self.use(HardwareRoots).verifier(roots)
         if hardware is None:
-            hint = "--aws-root FILE --manufacturer-root FILE, or hardware_roots in the context"
+            hint = SET_HARDWARE_ROOTS
             raise UsageError("hardware not verified", "no root certificates", hint)
         said = hardware.verify(cluster.certificates)
         # This verifies the hardware of the current CSR, so an earlier UNVERIFIED mark is removed.

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
+from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.connection import Service
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, parse_record
@@ -53,7 +54,7 @@ class IntegrationRecords(Service):
         """The hosts; those of a lab are all the same machine."""
         names = self.use(ServiceHosts).names()
         if not names:
-            hint = 'add [[context.NAME.clients]] with host = "…", or with name = "local" for this machine'
+            hint = ADD_CLIENT
             raise Conflict("no client host", "integrations are on client hosts", hint)
         return names[:1] if self.connection.in_lab else names
 

@@ -15,6 +15,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
+from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
@@ -249,10 +250,14 @@ class PostureChecks(Service):
         mine = [each for each in self.connection.replicas(cluster) if each.cluster_id == cluster.cluster_id]
         if not mine:
             why = "no token of the context belongs to it"
-            raise Conflict(f"keys of {cluster.cluster_id}", why, "set cluster in [[context.NAME.tokens]]")
+            raise Conflict(f"keys of {cluster.cluster_id}", why, SET_TOKEN_CLUSTER)
         if not is_stored(self.connection.login_entry(mine[0]).password):
             why = "the password of the crypto user would have to be typed"
-            raise Conflict(f"keys of {cluster.cluster_id}", why, "hsmctl key lint, or set password in the context")
+            raise Conflict(
+                f"keys of {cluster.cluster_id}",
+                why,
+                toml_hint("run hsmctl key lint, or store the password", "password"),
+            )
         listing = self.use(Keys).list(mine, seconds=_KEY_SECONDS)
         return self.use(KeyLinter).judge(listing, mine, LintOptions())
 

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
@@ -116,7 +117,7 @@ def _index_of(state: ClientState, source: str) -> int:
 def _check_can_add(state: ClientState) -> None:
     what = f"cloudhsm-cli on {state.host} takes no second configuration file, and no cluster can be added to its own"
     if state.locked:
-        raise Conflict(what, state.locked, "set sudo = true for this client in the context")
+        raise Conflict(what, state.locked, ALLOW_SUDO)
     if not all(each.cluster_id for each in _configured(state)):
         raise Conflict(what, "its cluster has no id there", "run there: configure-cli --cluster-id CLUSTER")
 

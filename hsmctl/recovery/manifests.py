@@ -9,6 +9,7 @@ from pathlib import Path
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.connection import Connection, Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
@@ -125,5 +126,5 @@ def _unhealthy(report: CoverageReport) -> str:
 def crypto_user(connection: Connection) -> Login:
     """The crypto user."""
     if (login := connection.checking_login()) is None:
-        raise Conflict("no crypto user", "only a crypto user can list keys", "set user and password in the context")
+        raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)
     return login

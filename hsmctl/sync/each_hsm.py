@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import each, within
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
@@ -47,7 +48,7 @@ class EachHsmChecks(Service):
         """
         login = self.connection.checking_login()
         if login is None:
-            raise UsageError("the context has no crypto user", "keys cannot be listed", "set user and password in it")
+            raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
         logins = (login, *self.connection.further_logins())
         deadline = self.clock.monotonic() + seconds
         report = within(

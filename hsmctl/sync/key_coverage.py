@@ -15,6 +15,7 @@ from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
+from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
@@ -60,10 +61,10 @@ class KeyCoverage(Service):
             return None
         replica = hiding[0]
         if not replica.cluster_id:
-            fix = f'add cluster = "CLUSTER-ID" to the token {replica.name}'
+            fix = SET_TOKEN_CLUSTER
             return _unknown(f"{replica.name} shows a cluster as one token", fix, asked=False)
         if not self.connection.consoles.names():
-            fix = "add a client host with cloudhsm-cli to the context: hsmctl help configuration"
+            fix = ADD_CLIENT
             return _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", fix, asked=False)
         try:
             with alarm(max(0.0, deadline - self.clock.monotonic()) + _ANSWER_SECONDS, time_limit_error):

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.sync.key_coverage import KeyCoverage
@@ -70,7 +71,7 @@ class ReplicaChecks(Service):
             raise Denied(
                 "no key may be used for proofs",
                 "the context does not set deep_allow",
-                'add deep_allow = ["LABEL", "app-*"] to the context: each key it names is used once on every replica',
+                toml_hint("list the labels of the keys that may be used once on every HSM", "deep_allow"),
             )
         return secrets.token_bytes(NONCE_BYTES)
 

@@ -8,6 +8,7 @@ from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223
@@ -41,7 +42,7 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
         raise UsageError(
             f"context {context.name or 'without a name'} has no tokens",
             "PKCS#11 needs a module to ask",
-            "add [[context.NAME.tokens]] to the configuration: hsmctl config init shows how",
+            toml_hint("add a token, such as the cluster's PKCS#11 library", table="tokens"),
         )
     return tuple(
         Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)

@@ -125,7 +125,7 @@ def test_show_prints_the_source_of_a_secret_but_not_the_arguments_of_its_command
     context = replace(lab_context(), password=Source(SourceKind.COMMAND, ("vault", "--token", "hunter2")))
     ran = hsmctl(World(), "config", "show", context=context)
 
-    assert "password      command vault\n" in ran.out
+    assert "password command vault" in [" ".join(line.split()) for line in ran.out.splitlines()]
     assert "hunter2" not in ran.out
 
 

@@ -100,3 +100,8 @@ def test_a_service_of_its_own_user_needs_nothing_in_a_home_folder(monkeypatch: p
     assert "ProtectHome=read-only" in taken.out
     monkeypatch.setattr(sys, "argv", ["/bin/true"])
     assert hsmctl(World(), "metrics", "unit", "--file", "/home/alice/hsmctl.prom").code == ExitCode.USAGE
+
+
+def test_the_folder_for_unit_files_is_created(tmp_path: Path) -> None:
+    assert hsmctl(World(), "metrics", "unit", "--out", str(tmp_path / "new" / "units")).code == ExitCode.OK
+    assert len(list((tmp_path / "new" / "units").iterdir())) == 2

@@ -167,7 +167,7 @@ def test_outside_the_lab_keys_are_used_only_by_permission_and_on_demand() -> Non
     world = World()
     denied = hsmctl(world, "sync", "check", "--deep", "--yes", context=onprem())
     assert denied.code == ExitCode.DENIED
-    assert "add deep_allow" in denied.err
+    assert "[context.onprem]\n  deep_allow = " in denied.err
     asked = hsmctl(world, "sync", "check", "--deep", context=onprem("db-kek-00[01]", "app-*"))
     assert asked.code == ExitCode.USAGE
     assert "each key named db-kek-00[01], app-* once on every replica; HSMs log each use" in asked.err

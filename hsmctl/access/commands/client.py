@@ -13,6 +13,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -312,7 +313,7 @@ LIST = list_view(
         Column(title="CONFIGURATION", cell=lambda row: row.config_folder or "", wide=True),
     ),
     lambda row: row.name,
-    nothing="no client hosts; add [[context.NAME.clients]] to the configuration",
+    nothing=f"no client hosts; {ADD_CLIENT}",
 )
 CHECK: View[ClientCheck] = View(
     schema="client.check@1",

@@ -26,6 +26,8 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 
+_NOT_SET = "–"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigProblem:
@@ -122,6 +124,7 @@ class TokenSettings:
     environment: Mapping[str, str]
     host: str
     """Client host on which the library is; empty for this machine."""
+    init_parameters: str = ""
     cluster: str
     site: str
     user: str
@@ -150,6 +153,16 @@ class ClientSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class WaiverSettings:
+    """One accepted finding of the posture check."""
+
+    rule: str
+    about: str
+    reason: str
+    until: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ContextDetails:
     """The current context, including options and environment variables."""
 
@@ -175,10 +188,14 @@ class ContextDetails:
     deep_allow: tuple[str, ...]
     state: str | None
     """The shared state of a team."""
+    canary: bool
+    managed_by: str | None
+    waivers: tuple[WaiverSettings, ...]
     protect: bool
     read_only: bool
     price_per_hour: str | None
     """USD per HSM, a decimal number as text."""
+    ui: Ui
     config: str
     state_folder: str
     lab_home: str
@@ -186,7 +203,7 @@ class ContextDetails:
 
 @verb("show", "hsmctl config show", "hsmctl -c prod config show -o json")
 def show(session: Session) -> int:
-    """Show the current context; for secrets only their source."""
+    """Show every setting of the current context. For passwords it shows only where they are stored."""
     return session.show(SHOW, _details(session.connection.settings, config_path(session.environ)))
 
 
@@ -212,9 +229,16 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         ssh_config=str(context.ssh_config) if context.ssh_config else None,
         deep_allow=context.deep_allow,
         state=str(context.state) if context.state else None,
+        canary=context.canary,
+        managed_by=context.managed_by or None,
+        waivers=tuple(
+            WaiverSettings(rule=each.rule, about=each.about, reason=each.reason, until=each.until.isoformat())
+            for each in context.waivers
+        ),
         protect=context.protect,
         read_only=context.read_only,
         price_per_hour=None if context.price_per_hour is None else str(context.price_per_hour),
+        ui=read_ui(config),
         config=str(config),
         state_folder=str(settings.state_folder),
         lab_home=str(settings.lab_home),
@@ -249,18 +273,32 @@ def _place(source: Source | None) -> str | None:
 
 
 def _show_lines(context: ContextDetails, _: Page) -> list[str]:
-    """Every field that has a value, one per line, under its name in the configuration file."""
-    return details([(field.name, _value(getattr(context, field.name))) for field in fields(context)])
+    """Every setting under its name in the configuration file; of tokens, clients and waivers those that are set."""
+    return details([pair for name, value in _members(context) for pair in _settings(name, value)])
+
+
+def _settings(name: str, value: object) -> Iterator[tuple[str, str]]:
+    if isinstance(value, Ui):
+        yield from ((f"{name}.{key}", _value(each) or _NOT_SET) for key, each in _members(value))
+    elif isinstance(value, tuple) and value and not isinstance(value[0], str):
+        for place, entry in enumerate(value):
+            yield from ((f"{name}[{place}].{key}", _value(each)) for key, each in _members(entry) if each is not False)
+    else:
+        yield name, _value(value) or _NOT_SET
+
+
+def _members(
+    settings: ContextDetails | TokenSettings | ClientSettings | WaiverSettings | Ui,
+) -> list[tuple[str, object]]:
+    return [(field.name, getattr(settings, field.name)) for field in fields(settings)]
 
 
 def _value(value: object) -> str:
     match value:
-        case None | False:
+        case None:
             return ""
-        case True:
-            return "true"
-        case TokenSettings() | ClientSettings():
-            return value.name
+        case bool():
+            return str(value).lower()
         case Mapping():
             return " ".join(f"{name}={each}" for name, each in value.items())
         case tuple():

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.pem import read_certificates
+from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.connection import Connection
 
@@ -47,7 +48,7 @@ class CustomerCas:
             raise Conflict(
                 "no customer CA",
                 "customer_ca is not set in the context",
-                "give --ca FILE, or set customer_ca in the context",
+                f"give --ca FILE, or {SET_CUSTOMER_CA}",
             )
         try:
             return in_issuing_order(read_certificates(place))

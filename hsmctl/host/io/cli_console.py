@@ -21,6 +21,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
@@ -265,7 +266,7 @@ class ConsoleChooser:
             raise Conflict(
                 "no client host",
                 "users, quorum and policies of a cluster can only be read through cloudhsm-cli",
-                'add [[context.NAME.clients]] with host = "…", or with name = "local" for this machine',
+                ADD_CLIENT,
             )
         with ExitStack() as stack:
             yield self._first(stack, names, cluster_id)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, without_log
 from hsmctl.host.io.terminal import Terminal
@@ -112,7 +113,9 @@ class CliDialog:
         text = cleaned(printed.decode("utf-8", "replace"))
         if _MISSING.search(without_log(text)):
             raise Conflict(
-                "no cloudhsm-cli on this host", text.strip(), "install it, or set cli for this client in the context"
+                "no cloudhsm-cli on this host",
+                text.strip(),
+                toml_hint("install it, or add its path to the client's entry", "cli", table="clients"),
             )
         if "Error:" in without_log(text):
             answer(what, text)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
@@ -202,7 +203,7 @@ def _moment(lines: Sequence[Sequence[str]]) -> datetime:
 def _refused(host: str, what: str, said: str) -> HsmctlError:
     reason = " ".join(said.split())[:300] or "it failed without a message"
     if "ermission denied" in said:
-        return Denied(f"{host}: {what}", reason, "set sudo = true for this client in the context")
+        return Denied(f"{host}: {what}", reason, ALLOW_SUDO)
     if said.startswith("sudo:"):
         return Denied(f"{host}: {what}", reason, "allow this in sudoers without a password")
     return Conflict(f"{host}: {what}", reason, "run it on that host to see more")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.io.terminal import Terminal
@@ -68,4 +69,4 @@ class ContextClients:
 def unknown_client(name: str, known: Iterable[str]) -> Conflict:
     """The error for a name that no client has."""
     have = f"the context has: {', '.join(known) or 'none'}"
-    return Conflict(f"no client {name}", have, "add it to [[context.NAME.clients]] with host or exec")
+    return Conflict(f"no client {name}", have, toml_hint("add it", f'name = "{name}"', "host", table="clients"))

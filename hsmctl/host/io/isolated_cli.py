@@ -13,6 +13,7 @@ from pathlib import Path
 from hsmctl.agent import one_hsm
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.settings_hints import ALLOW_SUDO
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import CliDialog
 from hsmctl.host.io.cli_session import CliSession
@@ -80,7 +81,7 @@ class IsolatedCli:
             if one_hsm.NO_NAMESPACES not in said:
                 raise
             if sudo or not entry.sudo:
-                fix = "choose another host with --client" if sudo else "set sudo = true for this client in the context"
+                fix = "choose another host with --client" if sudo else ALLOW_SUDO
                 why = said.partition(f"{one_hsm.NO_NAMESPACES}: ")[2]
                 raise Denied(f"{entry.name} does not allow namespaces", why, fix) from error
         self._sudo = ("sudo", "-n", "--")

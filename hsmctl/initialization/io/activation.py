@@ -5,6 +5,7 @@ from __future__ import annotations
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
@@ -52,6 +53,6 @@ class CliActivation(Service):
             raise Conflict(
                 "no client host",
                 "activation needs cloudhsm-cli on a host that can connect to the HSM",
-                "add [[context.NAME.clients]] with host = …; for this machine name it local",
+                ADD_CLIENT,
             )
         return found

@@ -13,6 +13,7 @@ from zipfile import BadZipFile, ZipFile, is_zipfile
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import UsageError
+from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.base.text_file import LARGEST, read_bytes
 from hsmctl.connection import Service
 
@@ -64,7 +65,7 @@ def _read(path: Path) -> list[bytes]:
             return [archive.read(member) for member in archive.infolist() if not member.is_dir()]
     except (OSError, BadZipFile) as error:
         why = f"cannot be read: {getattr(error, 'strerror', None) or error}"
-        raise UsageError(f"root certificate {path}", why, "set hardware_roots in the context") from error
+        raise UsageError(f"root certificate {path}", why, SET_HARDWARE_ROOTS) from error
 
 
 class HardwareRoots(Service):

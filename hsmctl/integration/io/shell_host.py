@@ -15,6 +15,7 @@ from shlex import join, quote
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
@@ -105,7 +106,7 @@ class ServiceHost:
     def check_root(self) -> None:
         """Raise Denied unless commands run as root."""
         if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
-            hint = "set sudo = true for this client in the context; run a lab as root"
+            hint = toml_hint("run a lab as root; for a client host, allow sudo in its entry", "sudo", table="clients")
             raise Denied(f"not root on {self.shell.host.name}", "the files of services belong to root", hint)
 
     def sockets(self) -> Sequence[tuple[str, int]]:

@@ -50,7 +50,6 @@ class KeyMade:
     "hsmctl key generate EC --size P-384 --label tls-2027 --for tls --id 0a01",
     "hsmctl key generate RSA --size 3072 --label code-sign --on hsm-aaaaaaaaaaa",
     "hsmctl key generate GENERIC --size 512 --label webhook --for hmac",
-    aliases=("create",),
 )
 @click.argument(
     "kind", type=click.Choice([kind.value for kind in KeyKind], case_sensitive=False), metavar="AES|RSA|EC|GENERIC|…"

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.evidence import Ok
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs
@@ -97,7 +98,9 @@ def check_direction(
             what=f"the context identifies {target.replica.name}",
             holds=bool(pinned),
             why=_identified_by(target, facts),
-            fix=f'if it is the right token, set serial = "{facts.serial}" in its [[context.NAME.tokens]]',
+            fix=toml_hint(
+                "if it is the right token, add this to its entry", f'serial = "{facts.serial}"', table="tokens"
+            ),
         ),
     )
 

@@ -10,6 +10,7 @@ import click
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
@@ -190,7 +191,7 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
         yield from _table(document, page)
         yield ""
         yield from dict.fromkeys(f"  rules  {row.fix}" for row in document.sources)
-        yield "  register expected clients in [[context.NAME.clients]]"
+        yield "  " + toml_hint("register expected clients", "name", "source", table="clients")
     if document.unknown:
         yield ""
         yield from (f"{Mark.UNREADABLE.glyph} {found.code}: {found.sentence}" for found in document.unknown)

@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
@@ -196,7 +197,9 @@ def _client(word: str, entries: Sequence[ClientEntry]) -> Client:
     entry = next((entry for entry in entries if entry.name == word), None)
     if entry is not None and not entry.source:
         raise UsageError(
-            f"client {word}", "it has no source in the context: an instance, interface or address", 'source = "i-…"'
+            f"client {word}",
+            "it has no source in the context: an instance, interface or address",
+            toml_hint("add it to the client's entry", "source", table="clients"),
         )
     return named_client(entry.source, word) if entry else named_client(word)
 

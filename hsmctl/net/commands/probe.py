@@ -13,6 +13,7 @@ from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import REACHES, Mark
+from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
@@ -296,7 +297,7 @@ def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[st
     return (*([LOCAL] if local else []), *chosen)
 
 
-_REGISTER = "add it to [[context.NAME.clients]] with host or exec"
+_REGISTER = ADD_CLIENT
 _PART_FOR_AWS = 2 / 3
 """The part of the time limit after which the static analysis is given up, so that the probes still run."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hsmctl.base.findings import Severity
+from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.posture.rules.rule import rule
 
 _CRITICAL, _HIGH, _MEDIUM, _LOW = Severity
@@ -94,7 +95,7 @@ _CRYPTOGRAPHY = (
         _HIGH,
         "the certificate of the customer CA is kept",
         "without it no new client can check that it talks to your HSMs",
-        "set customer_ca in the configuration: hsmctl help configuration",
+        SET_CUSTOMER_CA,
         "CloudHSM user guide, initialize a cluster",
     ),
     rule(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hsmctl.base.evidence import Ok
+from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, largest
@@ -120,7 +121,7 @@ def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator
         yield broken("clients can connect without a certificate")
     else:
         why = evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or "not read"
-        yield unknown(f"only a crypto user can read it: {why}", fix="set user and password in the configuration")
+        yield unknown(f"only a crypto user can read it: {why}", fix=ADD_CRYPTO_USER)
 
 
 def _has_key_store(facts: ClusterFacts) -> bool:

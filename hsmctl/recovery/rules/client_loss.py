@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, unread
@@ -90,7 +91,12 @@ def _stopped(name: str, entries: dict[str, ConfiguredCluster], reached: Sequence
 def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
     """What could not be read of the client."""
     if client.state is None:
-        return RecoveryFinding(topic, UNKNOWN, "its configuration is not read", "set host for it in the context")
+        return RecoveryFinding(
+            topic,
+            UNKNOWN,
+            "its configuration is not read",
+            toml_hint("add its SSH host to its entry", "host", table="clients"),
+        )
     if isinstance(client.state, Failed):
         return unread(topic, client.state)
     for component in (each for each in client.state.value.components if each.problem):

@@ -84,7 +84,7 @@ class UnitOptions:
     "--out",
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Write the unit files to this folder.",
+    help="Write the unit files to this folder, which is created if needed.",
 )
 @click.argument("options", nargs=-1, metavar="[-- OPTION...]")
 def print_units(
@@ -233,7 +233,7 @@ def _write(folder: Path, units: Sequence[UnitFile]) -> None:
         Conflict: one of the files exists.
         UsageError: the folder cannot be written to.
     """
-    kind = FileKind(failure=UsageError)
+    kind = FileKind(makes_folder=True, failure=UsageError)
     check_outputs(*((folder / unit.name, kind) for unit in units))
     for unit in units:
         write_output(folder / unit.name, kind, unit.text.encode())

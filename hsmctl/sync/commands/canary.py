@@ -10,6 +10,7 @@ import click
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
@@ -48,7 +49,7 @@ def canary_sync(session: Session, cluster: str | None, count: int, deadline: flo
     connection.break_glass = break_glass
     connection.check_may_write()
     if connection.context.kind is not ContextKind.LAB and not connection.context.canary:
-        raise Denied("sync canary", "the context does not allow test keys", "set canary = true in the context")
+        raise Denied("sync canary", "the context does not allow test keys", toml_hint("allow them", "canary"))
     session.check_account(cluster)
     replicas = session.replicas(cluster)
     own = [replica for replica in replicas if replica.cluster_id == cluster] or replicas

@@ -19,6 +19,7 @@ from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_fra
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable
 from hsmctl.base.secret import Secret, redact
+from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
 from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
@@ -117,7 +118,7 @@ class Tokens:
             case ModuleAddress():
                 return open_module(address, self._locks, deadline, self._command, self._grace)
         if self._hosts is None:
-            raise Conflict(f"no client host {address.host}", "no client hosts are configured", "hsmctl config show")
+            raise Conflict(f"no client host {address.host}", "no client hosts are configured", ADD_CLIENT)
         from hsmctl.token.io.remote_agent import open_remote  # loads the whole agent, to send it
 
         return open_remote(address, self._hosts, deadline)

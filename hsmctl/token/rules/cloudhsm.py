@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER
 from hsmctl.token.rules.key import CLASSES, CURVES, KEY_TYPES, LONGEST_LABEL, SIZES, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_purpose import HALVES, USES, possible_uses
@@ -83,7 +84,7 @@ class CloudHsm:
         if self.replica.cluster_id:
             return None
         why = f"on CloudHSM only cloudhsm-cli can, and the token {self.replica.name} does not name its cluster"
-        return Limit(why, 'add cluster = "CLUSTER_ID" to the token in the context, and a client host')
+        return Limit(why, f"add a client host, and {SET_TOKEN_CLUSTER}")
 
     def _size(self, key_type: str, bits: int | None) -> Limit | None:
         if bits and key_type == "RSA" and str(bits) not in SIZES[KeyKind.RSA]:
