@@ -83,7 +83,7 @@ def screenshot(
     from hsmctl.screens.widgets.theme import DARK
 
     opened = _opened(command, contexts, regions)
-    return asyncio.run(draw_screen(_app(opened, ui, DARK.name), line, size, keys))
+    return asyncio.run(draw_screen(_app(opened, ui, DARK.name, start_on=""), line, size, keys))
 
 
 def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
@@ -118,6 +118,7 @@ def _app(
     *,
     ascii_only: bool = False,
     handles_signals: bool = False,
+    start_on: str = "overview",
 ) -> HsmctlApp:
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
@@ -135,6 +136,7 @@ def _app(
         handles_signals=handles_signals,
         others=others,
         closed=opened.closed,
+        start_on=start_on,
     )
 
 

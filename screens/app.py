@@ -15,9 +15,10 @@ from hsmctl.screens.key_queue import KeyQueue
 from hsmctl.screens.signals import handle_signals, terminal_is_gone
 from hsmctl.screens.state.background_commands import BackgroundCommands
 from hsmctl.screens.state.background_threads import call, start
-from hsmctl.screens.state.command import command_of_action
+from hsmctl.screens.state.command_list import FLEET, HSM, OVERVIEW
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile
 from hsmctl.screens.state.session_group import (
@@ -34,7 +35,7 @@ from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.registry import commands_by_screen, screen_class
 from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.glyph import AsciiFilter
-from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS, THEMES, WINDOW_CSS, row_cursor
+from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS, THEMES, WINDOW_CSS, mixed_colours
 from textual import on
 from textual.app import App
 from textual.command import Provider
@@ -92,10 +93,13 @@ class HsmctlApp(App[None]):
         handles_signals: bool = False,
         others: Sequence[Connection] = (),
         closed: Sequence[UnopenedContext] = (),
+        start_on: str = OVERVIEW.name,
     ) -> None:
         """`others` are further contexts and regions to show; `closed` are those that failed to open.
 
         `every` is the refresh interval in seconds; by default the saved one, or the context's usual one.
+
+        `start_on` is the screen to open if there is only one cluster; empty to stay on the list of clusters.
 
         `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
@@ -125,6 +129,9 @@ class HsmctlApp(App[None]):
         self._fallback = AsciiFilter(enabled=ascii_only)
         self._handles_signals = handles_signals
         self._last: Location | None = None
+        self._start_on = start_on
+        self._cluster_id = ""
+        self._kept: dict[str, BaseScreen] = {}
 
     @property
     def session(self) -> ContextSession:
@@ -146,24 +153,16 @@ class HsmctlApp(App[None]):
         """The exception that ended the app, if any."""
         return self._exception.error if isinstance(self._exception, WorkerFailed) else self._exception
 
+    @property
+    def last_cluster(self) -> Cluster | None:
+        """The cluster whose screens were shown last, unless all clusters were shown since."""
+        return self.sessions.fleet.cluster(self._cluster_id) if self._cluster_id else None
+
     def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
-        """Show a screen, with the row or HSM `item`: return to it if it is open, else open it on top."""
+        """Show a screen, with the row or HSM `item`."""
         self._visit(Location(noun, cluster, item or None))
         if item:
             self.current_screen.table.select_when_listed(item)
-
-    def go_up(self, depth: int) -> None:
-        """Show the screen that the first `depth` names of the current path lead to, and close those below it."""
-        here = self.current_screen
-        if 0 < depth < len(here.path):
-            last = here.location
-            while self.screen is not self.current_screen or self.current_screen.path not in (
-                here.path[:1],
-                here.path[:depth],
-            ):
-                self.pop_screen()
-            self.go("fleet" if depth == 1 else "cluster", here.cluster)
-            self._last = last
 
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""
@@ -181,6 +180,7 @@ class HsmctlApp(App[None]):
         if not isinstance(event, Key | Paste):
             await super().on_event(event)
         elif not event.is_forwarded:
+            self._start_on = ""
             await self.key_queue.put(event)
 
     def start_timer(self) -> None:
@@ -221,8 +221,13 @@ class HsmctlApp(App[None]):
             self._start(partial(self._preferences_file.follow, lambda: self.preferences), "memory")
 
     def on_unmount(self) -> None:
-        """Save what is not saved yet."""
+        """Save what is not saved yet, and the state of the clusters for the next start."""
         self._preferences_file.keep(self.preferences)
+        for session in self.sessions.members:
+            if session.fleet.statuses and session.fleet.error is None:
+                from hsmctl.screens.state.cluster_verdict import last_known
+
+                keep_last_known(session.connection, last_known(session.fleet))
 
     def panic(self, *renderables: RenderableType) -> None:
         """Exit when Textual cannot read keys: quietly if the terminal is gone, else with Textual's message."""
@@ -240,7 +245,7 @@ class HsmctlApp(App[None]):
         if self._begun is None:
             return {}
         variables = super().get_css_variables()
-        return {**variables, "row-cursor": row_cursor(self.current_theme, variables)}
+        return {**variables, **mixed_colours(self.current_theme, variables)}
 
     def refresh_css(self, animate: bool = True) -> None:  # noqa: FBT001, FBT002 - Textual's signature
         """Apply the styles again; not for the first theme, because that would parse all styles twice."""
@@ -255,6 +260,7 @@ class HsmctlApp(App[None]):
     def on_mount(self) -> None:
         """Set the keys, and handle signals."""
         self.set_keymap(self._keys)
+        self.changed.subscribe(self, self._open_first_screen)
         self.screen_change_signal.subscribe(self, lambda _: self.call_later(self.key_queue.flush))
         if self._handles_signals:
             handle_signals(self)
@@ -276,13 +282,6 @@ class HsmctlApp(App[None]):
             self.set_timer(1.0, self._load_screens)
         self.look()
         self.start_timer()
-
-    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Tell Textual whether an app command may run on the current screen; Textual's own actions always may."""
-        screen, name = self.screen if self.screen_stack else None, command_of_action(action, parameters)
-        if not isinstance(screen, BaseScreen):
-            return True
-        return all(command.runs(screen) for command in screen.commands if command.of_app and command.name == name)
 
     def watch_theme(self, theme: str) -> None:
         """Save the chosen theme."""
@@ -405,6 +404,11 @@ class HsmctlApp(App[None]):
             connection.ask = here.ask
         while len(self.screen_stack) > 1:
             await self.pop_screen()
+        while self._kept:
+            screen = self._kept.popitem()[1]
+            self.uninstall_screen(screen)
+            await screen.remove()
+        self._cluster_id, self._start_on = "", OVERVIEW.name
         self.sessions = open_sessions(found, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)
@@ -428,33 +432,61 @@ class HsmctlApp(App[None]):
         start(commands_by_screen)
 
     def _visit(self, where: Location) -> None:
-        wanted = self._create(where)
+        self._start_on = ""
+        here, wanted = self.current_screen, self._screen_at(where)
         if wanted is None:
             return
-        if not wanted.is_same(self.current_screen):
-            self._last = self.current_screen.location
-        if any(wanted.is_same(screen) for screen in self.screen_stack):
-            while not wanted.is_same(self.screen):
-                self.pop_screen()
-        else:
-            wanted.noun = where.noun
+        self._cluster_id = "" if wanted is self.screen_stack[0] else where.cluster.cluster_id if where.cluster else ""
+        if wanted is here:
+            return
+        self._last = here.location
+        if not wanted.is_mounted:
             wanted.table.select_when_listed(where.item)
+        while self.screen is not here:
+            self.pop_screen()
+        if wanted is self.screen_stack[0]:
+            self.pop_screen()
+        elif here is self.screen_stack[0]:
             self.push_screen(wanted)
+        else:
+            self.switch_screen(wanted)
 
-    def _create(self, where: Location) -> BaseScreen | None:
-        """Return the screen; None if it needs a cluster and there is none."""
+    def _screen_at(self, where: Location) -> BaseScreen | None:
+        """Return the screen; None if it needs a cluster and there is none.
+
+        Screens are kept with their data and cursor, so that switching tabs asks nothing again. Those of HSMs are not.
+        """
         from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 
         noun, cluster, item = where
+        if noun == FLEET.name:
+            return cast("BaseScreen", self.screen_stack[0])
         session = (self.sessions.of(cluster) if cluster else None) or self.session
         kind = screen_class(noun, by_coverage=session.by_coverage)
-        make: Callable[..., BaseScreen] = kind
-        if not issubclass(kind, ClusterBaseScreen):
-            return make(self.sessions if issubclass(kind, OverallScreen) else session)
-        if cluster is None:
-            self.notify(f"which cluster? :{noun} NAME", severity="warning", markup=False)
-            return None
-        return make(session, cluster, item or "") if noun == "hsm" else make(session, cluster)
+        about: tuple[object, ...] = (self.sessions if issubclass(kind, OverallScreen) else session,)
+        name = f"{kind.__name__} {id(about[0])}"
+        if issubclass(kind, ClusterBaseScreen):
+            if cluster is None:
+                self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
+                return None
+            about, name = (session, cluster), f"{name} {cluster.cluster_id}"
+        if name in self._kept:
+            return self._kept[name]
+        screen: BaseScreen = kind(*about, item or "") if noun == HSM.name else kind(*about)
+        screen.noun = noun
+        if noun != HSM.name:
+            self._kept[name] = screen
+            self.install_screen(screen, name)
+        return screen
+
+    def _open_first_screen(self, _: object) -> None:
+        """Open the only cluster as soon as it is known, unless the user has begun to type."""
+        clusters = self.sessions.fleet.clusters
+        if self._start_on and clusters is not None:
+            noun, self._start_on = self._start_on, ""
+            if len(clusters) == 1 and not self.sessions.many and len(self.screen_stack) == 1:
+                self.go(noun, clusters[0])
+                self._last = None
 
     @on(BaseScreen.FormOpened)
     def _form_opened(self, event: BaseScreen.FormOpened) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
@@ -33,7 +34,14 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     return ClientReach(
         verdicts={name: pair.verdict for name, pair in worst.items()},
         causes={name: cause for name, pair in worst.items() if (cause := _cause(pair))},
+        hsms=len(checked.hsms),
+        reached={name: len(checked.hsms) - len(_unreached(pairs, client.name)) for name, client in clients.items()},
+        links={name: pair.link for name, pair in worst.items()},
     )
+
+
+def _unreached(pairs: Sequence[PairResult], client: str) -> set[str]:
+    return {pair.hsm for pair in pairs if pair.client == client and pair.verdict in _WORST[:2]}
 
 
 def _cause(pair: PairResult) -> NetFinding | None:

@@ -1,6 +1,6 @@
 """Whether changes are allowed: not at first, then for ten minutes after `:arm`.
 
-Until then, commands that change anything are not offered. On a real cluster the real protection is IAM.
+Until then, a command that changes anything asks first. On a real cluster the real protection is IAM.
 """
 
 from __future__ import annotations
@@ -33,6 +33,12 @@ class Arming:
             return 0
         return max(0, -(-(self._until - self._hsmctl.clock.now()) // timedelta(minutes=1)))
 
+    @property
+    def needs_reason(self) -> bool:
+        """Whether the context is protected."""
+        context = self._hsmctl.context
+        return bool(context.name and not context.read_only and context.protect)
+
     def arm(self, reason: str = "") -> None:
         """Allow changes. A protected context needs a reason, which is written to the journal with each change.
 
@@ -40,7 +46,7 @@ class Arming:
             Denied: the context is read-only, or it is protected and no reason is given.
         """
         context = self._hsmctl.context
-        if context.name and not context.read_only and context.protect and not reason:
+        if self.needs_reason and not reason:
             raise Denied(f"context {context.name}", "it is protected and needs a reason", ":arm REASON")
         check_may_write(context, reason)
         self._hsmctl.break_glass = reason if context.protect else ""

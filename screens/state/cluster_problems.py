@@ -41,6 +41,8 @@ _NOUNS = {
     StatusTopic.KEYS: "sync",
     StatusTopic.USERS: "user",
     StatusTopic.REACH: "net",
+    StatusTopic.BACKUP: "backups",
+    StatusTopic.KMS: "kms",
     StatusTopic.OPERATION: "operation",
 }
 """The screen with details about a topic; the cluster's own screen for all others."""

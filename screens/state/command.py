@@ -95,9 +95,11 @@ class UiCommand(NamedTuple):
     help: str
     """What the command does, beginning with a verb."""
     key: str = ""
-    """The keys, separated by commas. Dangerous and expensive commands have none."""
+    """The keys, separated by commas; the first one is shown."""
     label: str = ""
-    """The text in the key line, if it differs from the name."""
+    """The text in the key line or the tab, if it differs from the name."""
+    aliases: tuple[str, ...] = ()
+    """Other names after `:`."""
     noun: bool = False
     """Whether the command opens the screen of that name."""
     takes: ArgumentKind = ArgumentKind.NOTHING
@@ -105,7 +107,7 @@ class UiCommand(NamedTuple):
     of_app: bool = False
     """Whether the app carries it out, not the screen."""
     changes: bool = False
-    """Whether it changes anything; then it is offered only after `:arm`."""
+    """Whether it changes anything; then it asks to allow changes first."""
     form: tuple[str, ...] = ()
     """The shell command whose form it opens, such as `key generate`."""
     shorthand: Callable[[str], str] | None = None
@@ -113,9 +115,15 @@ class UiCommand(NamedTuple):
     at_once: bool = False
     """Whether the form is skipped if the screen knows all that is required."""
 
+    @property
+    def title(self) -> str:
+        """Its text in the key line or the tab."""
+        words = self.label or self.name.replace("_", " ")
+        return words[:1].upper() + words[1:]
+
     def runs(self, screen: BaseScreen) -> bool:
         """Return whether the command can be used on this screen now."""
-        return self.available(screen) and (not self.changes or screen.session.arming.armed)
+        return self.available(screen) and not (self.changes and screen.session.connection.context.read_only)
 
     def action(self, argument: str = "") -> str:
         """Return the Textual action that carries it out."""
@@ -130,7 +138,7 @@ class UiCommand(NamedTuple):
         """Return the key binding. The configuration can change its keys by the command's name."""
         return Binding(
             self.key,
-            self.action(),
+            f"run({self.name!r})",
             self.label or self.name,
             id=self.name,
             tooltip=self.help,
@@ -157,6 +165,8 @@ _KEYCAPS = {
     "right_square_bracket": "]",
     "slash": "/",
     "question_mark": "?",
+    "plus": "+",
+    "ctrl+d": "^d",
     "right": "→",
     "escape": "esc",
     "ctrl+p": "^p",
@@ -175,11 +185,6 @@ def bindings(commands: Iterable[UiCommand]) -> list[BindingType]:
     return [command.binding() for command in commands if command.key]
 
 
-def command_of_action(action: str, parameters: tuple[object, ...]) -> str:
-    """Return the name of the command that a Textual action carries out."""
-    return str(parameters[0]) if action in ("go", "form") and parameters else action
-
-
 def completions(
     line: str, commands: Sequence[UiCommand], arguments: Callable[[ArgumentKind], Sequence[str]]
 ) -> tuple[str, ...]:
@@ -187,8 +192,11 @@ def completions(
     name, space, rest = line.lstrip().partition(" ")
     if not space:
         beginning = [command for command in commands if command.name.startswith(name)]
-        return tuple(command.name for command in sorted(beginning, key=lambda command: not command.noun))
-    takes = next((command.takes for command in commands if command.name == name), ArgumentKind.NOTHING)
+        names = (command.name for command in sorted(beginning, key=lambda command: not command.noun))
+        return (*names, *(each for command in commands for each in command.aliases if name and each.startswith(name)))
+    takes = next(
+        (command.takes for command in commands if name in (command.name, *command.aliases)), ArgumentKind.NOTHING
+    )
     found = paths(rest.strip()) if takes is ArgumentKind.PATH else arguments(takes)
     return tuple(f"{name} {argument}" for argument in found if argument.startswith(rest.strip()))
 

@@ -15,92 +15,55 @@ from hsmctl.screens.state.command import (
     in_lab,
 )
 
-FLEET = UiCommand(name="fleet", help="show all clusters, the worst first", noun=True)
-CLUSTER = UiCommand(
-    name="cluster", help="show a cluster's HSMs, backups and facts", noun=True, takes=ArgumentKind.CLUSTER
-)
-SYNC = UiCommand(
-    name="sync", help="show which replica holds which key", key="s", noun=True,
-    takes=ArgumentKind.CLUSTER,
-)  # fmt: skip
-KEY = UiCommand(
-    name="key", help="browse a cluster's keys", key="K", label="keys", noun=True, takes=ArgumentKind.CLUSTER,
-)  # fmt: skip
-OPERATION = UiCommand(name="operation", help="show changes and their progress", key="x", noun=True)
-NET = UiCommand(
-    name="net", help="show which client can reach which HSM", key="n", noun=True, takes=ArgumentKind.CLUSTER
-)
-USER = UiCommand(
-    name="user", help="show a cluster's users and quorum", key="u", label="users", noun=True, takes=ArgumentKind.CLUSTER
-)
-CEREMONY = UiCommand(
-    name="ceremony",
-    help="initialize a cluster: CSR, hardware check, signature, activation",
-    key="I",
-    noun=True,
-    takes=ArgumentKind.CLUSTER,
-)
-TIMELINE = UiCommand(
-    name="timeline",
-    help="show what happened to a cluster and who did it",
-    key="t",
-    noun=True,
-    takes=ArgumentKind.CLUSTER,
-)
-POSTURE = UiCommand(
-    name="posture",
-    help="check a cluster and its AWS account as an auditor does",
-    key="A",
-    noun=True,
-    takes=ArgumentKind.CLUSTER,
-)
-RECOVERY = UiCommand(
-    name="recovery",
-    help="show drills, capacity, and what the loss of a zone would mean",
-    key="R",
-    noun=True,
-    takes=ArgumentKind.CLUSTER,
-)
-INTEGRATION = UiCommand(name="integration", help="check the servers and programs that use keys", key="W", noun=True)
-TEAM = UiCommand(name="team", help="show the shared state and who holds which lock", noun=True)
-METRICS = UiCommand(name="metrics", help="show the alerts for Prometheus and save its files", noun=True)
-LAB = UiCommand(name="lab", help="show the lab; inject faults, play scenarios", key="L", noun=True, available=in_lab)
-LOG = UiCommand(name="log", help="show the journal", key="l", noun=True)
-ATTENTION = UiCommand(
-    name="attention", help="list all findings, each with its next step", key="exclamation_mark", noun=True
-)
-OVERVIEW = UiCommand(name="overview", help="show zones, keys, backups, certificates and capacity", key="v", noun=True)
-HSM = UiCommand(
-    name="hsm",
-    help="show one HSM: plots, audit log and network",
-    key="H",
-    label="HSM",
-    noun=True,
-    takes=ArgumentKind.HSM,
-)
-KMS = UiCommand(name="kms", help="show KMS key stores, their keys, and imported keys", key="M", noun=True)
-NOUNS = (
+
+def _screen(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
+    return UiCommand(name=name, label=label, key=key, help=shows, aliases=aliases, noun=True)
+
+
+def _of_cluster(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
+    return _screen(name, label, key, shows, *aliases)._replace(takes=ArgumentKind.CLUSTER)
+
+
+FLEET = _screen("fleet", "Clusters", "0", "show all clusters, the worst first", "clusters")
+OVERVIEW = _of_cluster("overview", "Overview", "1,v", "show whether all is well with a cluster")
+CLUSTER = _of_cluster("cluster", "HSMs", "2", "list a cluster's HSMs", "hsms")
+KEY = _of_cluster("key", "Keys", "3,K", "browse a cluster's keys")
+SYNC = _of_cluster("sync", "Sync", "4,s", "show whether every HSM has every key and user")
+NET = _of_cluster("net", "Network", "5,n", "show which client can reach which HSM", "network")
+USER = _of_cluster("user", "Users", "6,u", "list a cluster's users and quorum settings")
+BACKUPS = _of_cluster("backups", "Backups", "7", "list a cluster's backups", "backup")
+TIMELINE = _of_cluster("timeline", "Events", "8,t", "show what happened to a cluster and who did it", "events")
+MORE = UiCommand(name="more", help="list the other screens", key="9")
+TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
+
+ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes", "problems")
+HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(takes=ArgumentKind.HSM)
+CEREMONY = _of_cluster("ceremony", "Initialization", "I", "initialize and activate a cluster", "init")
+OPERATION = _screen("operation", "Operations", "x", "show changes and their progress")
+POSTURE = _of_cluster("posture", "Posture", "A", "check a cluster and its AWS account as an auditor does")
+KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported keys")
+RECOVERY = _of_cluster("recovery", "Recovery", "R", "show restore tests, capacity, and what an AZ outage would mean")
+INTEGRATION = _screen("integration", "Integrations", "W", "check the servers and programs that use keys")
+TEAM = _screen("team", "Team", "", "show the shared state and who holds which lock")
+METRICS = _screen("metrics", "Metrics", "", "show the alerts for Prometheus and save its files")
+LOG = _screen("log", "Journal", "l", "show the journal of changes", "journal")
+LAB = _screen("lab", "Lab", "L", "show the lab; inject faults, play scenarios")._replace(available=in_lab)
+OTHER_SCREENS = (
     FLEET,
     ATTENTION,
-    OVERVIEW,
-    CLUSTER,
     HSM,
-    SYNC,
-    KEY,
-    NET,
-    USER,
     CEREMONY,
-    TIMELINE,
+    OPERATION,
     POSTURE,
     KMS,
     RECOVERY,
     INTEGRATION,
-    OPERATION,
     TEAM,
     METRICS,
-    LAB,
     LOG,
+    LAB,
 )
+NOUNS = (*TABS[:-1], *OTHER_SCREENS)
 """Commands that open a screen."""
 
 OPEN = UiCommand(name="open", help="open the selected item", key="enter")
@@ -113,13 +76,14 @@ SHELL = UiCommand(
     name="shell", help="open a shell on a client host", key="S", takes=ArgumentKind.CLIENT, available=has_client_host
 )
 FILTER = UiCommand(name="filter", help="show only matching rows", key="slash")
-LINE = UiCommand(name="line", help="type a command or the name of a screen", key="colon", label="go")
+LINE = UiCommand(name="line", help="type a command or the name of a screen", key="colon", label="command")
 HELP = UiCommand(name="help", help="explain keys, commands and symbols", key="question_mark")
 REFRESH = UiCommand(name="refresh", help="refresh now", key="r")
-DESCRIBE = UiCommand(name="describe", help="show all details of the selected item", key="d")
+DESCRIBE = UiCommand(name="describe", label="details", help="show all details of the selected item", key="d")
+FIX = UiCommand(name="fix", help="open the fix of the selected problem; in Network, copy it", key="f")
 COPY = UiCommand(name="copy", help="copy the id of the selected item", key="y")
 ALL_KEYS = UiCommand(name="all", help="show all keys, or only those that differ", key="a")
-CHECK = UiCommand(name="check", help="compare the keys on all replicas now", key="c", available=has_readable_keys)
+CHECK = UiCommand(name="check", help="check now that every HSM has every key", key="c", available=has_readable_keys)
 HOLD = UiCommand(
     name="hold",
     help="put the cluster on hold: nothing can be deleted from it",
@@ -130,9 +94,13 @@ RELEASE = UiCommand(
     name="release", help="end the hold on the cluster", takes=ArgumentKind.REASON, changes=True, available=about_cluster
 )
 EVIDENCE = UiCommand(
-    name="evidence", help="save the differences to a file for AWS Support", key="e", takes=ArgumentKind.BUNDLE,
+    name="evidence",
+    label="support file",
+    help="save the differences to a file for AWS Support",
+    key="e",
+    takes=ArgumentKind.BUNDLE,
     available=about_cluster,
-)  # fmt: skip
+)
 SORT = UiCommand(name="sort", help="sort by the next column, or by the named one", key="o", takes=ArgumentKind.COLUMN)
 TURN = UiCommand(name="turn", help="reverse the sort order", key="O")
 HIDE = UiCommand(name="hide", help="hide a column, or show it again", takes=ArgumentKind.COLUMN)
@@ -145,7 +113,11 @@ EVERY = UiCommand(
 ARM = UiCommand(name="arm", help="allow changes for 10 minutes", takes=ArgumentKind.REASON, of_app=True)
 DISARM = UiCommand(name="disarm", help="forbid changes again", of_app=True)
 CONTEXT = UiCommand(
-    name="context", help="switch to another context, or show several: a,b", takes=ArgumentKind.CONTEXT, of_app=True
+    name="context",
+    help="switch to another context, or show several: a,b",
+    takes=ArgumentKind.CONTEXT,
+    of_app=True,
+    aliases=("ctx",),
 )
 REGION = UiCommand(
     name="region",
@@ -157,8 +129,24 @@ THEME = UiCommand(name="theme", help="change the colour theme", takes=ArgumentKi
 QUIT = UiCommand(name="quit", help="quit hsmctl", key="q", of_app=True)
 LOOKING = (SORT, TURN, HIDE, SAVE, PAUSE, EVERY)
 SESSION = (ARM, DISARM, CONTEXT, REGION, THEME, STOP, QUIT)
-BASIC = (OPEN, BACK, LAST, ACTIONS, FILTER, LINE, HELP, REFRESH, DESCRIBE, COPY, DETAIL_DOWN, DETAIL_UP, SHELL)
-SECTIONS = (("EVERY SCREEN", BASIC), ("TABLES AND REFRESH", LOOKING), ("SESSION", SESSION))
+BASIC = (
+    OPEN,
+    FIX,
+    BACK,
+    LAST,
+    MORE,
+    ACTIONS,
+    FILTER,
+    LINE,
+    HELP,
+    REFRESH,
+    DESCRIBE,
+    COPY,
+    DETAIL_DOWN,
+    DETAIL_UP,
+    SHELL,
+)
+SECTIONS = (("Every screen", BASIC), ("Tables and refresh", LOOKING), ("Session", SESSION))
 """Groups in the help for the commands that every screen has."""
 COMMON = (*BASIC, *LOOKING, *SESSION, *NOUNS)
 """Commands that every screen has."""
@@ -173,10 +161,12 @@ def _count_or_zone(word: str) -> str:
 
 
 ADD = _hsm_change("add", "add an HSM, a number of them, or one in each named zone", ArgumentKind.ZONE)._replace(
-    shorthand=_count_or_zone
+    shorthand=_count_or_zone, key="plus", label="add HSM"
 )
-REMOVE = _hsm_change("remove", "delete the selected HSM, or the named ones", ArgumentKind.HSM)
-REPLACE = _hsm_change("replace", "replace the selected or named HSM with a new one", ArgumentKind.HSM)
+REMOVE = _hsm_change("remove", "delete the selected HSM, or the named ones", ArgumentKind.HSM)._replace(
+    key="ctrl+d", label="delete"
+)
+REPLACE = _hsm_change("replace", "replace the selected or named HSM with a new one", ArgumentKind.HSM)._replace(key="X")
 RESUME = UiCommand(name="resume", help="resume the interrupted operation", takes=ArgumentKind.OPERATION, changes=True)
 ABANDON = UiCommand(
     name="abandon", help="close an interrupted operation without finishing it", takes=ArgumentKind.REASON, changes=True
@@ -184,13 +174,16 @@ ABANDON = UiCommand(
 NEXT_HSM = UiCommand(name="next_hsm", help="show the path to the next HSM", key="h", label="next HSM")
 PROBE = UiCommand(name="probe", help="test from all client hosts whether the HSMs answer", key="c")
 CLIENT = UiCommand(name="client", help="add a client to the table", takes=ArgumentKind.CLIENT)
-FIX = UiCommand(name="fix", help="copy the command that fixes the path", key="f", label="copy fix")
 SINCE = UiCommand(name="since", help="show events since then: 24h, 7d, or a time", takes=ArgumentKind.TIME)
 UNTIL = UiCommand(name="until", help="show events until this time; by default until now, live", takes=ArgumentKind.TIME)
 SESSIONS = UiCommand(name="sessions", help="show or hide logins and logouts", key="e")
 ALARMS = UiCommand(name="alarms", help="show only alarms (deleted, opened, failed), or all events", key="w")
 CREATE = UiCommand(
-    name="create", help="create a cluster; then :ceremony initializes it", form=("cluster", "create"), changes=True
+    name="create",
+    key="plus",
+    help="create a cluster; then :ceremony initializes it",
+    form=("cluster", "create"),
+    changes=True,
 )
 INJECT = UiCommand(name="inject", help="inject a fault at the selected HSM", key="i", takes=ArgumentKind.FAULT)
 CLEAR = UiCommand(name="clear", help="clear a fault, or all", key="C", takes=ArgumentKind.IN_FORCE)
@@ -200,7 +193,6 @@ ALL = (
     NEXT_HSM,
     PROBE,
     CLIENT,
-    FIX,
     INJECT,
     CLEAR,
     PLAY,

@@ -65,6 +65,13 @@ class FleetState(NamedTuple):
             return False
         return all(each.cluster_id in self.statuses and self.check(each).complete for each in self.clusters)
 
+    @property
+    def loading(self) -> bool:
+        """Whether a first answer or a check is still awaited."""
+        if self.clusters is None or self.awaited:
+            return True
+        return any(each.cluster_id not in self.statuses or self.check(each).running for each in self.clusters)
+
     def check(self, cluster: Cluster) -> SyncCheck:
         """Return the last check of a cluster, or an empty one."""
         from hsmctl.screens.state.sync_check import SyncCheck

@@ -6,48 +6,45 @@ from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import FILTER, HSM, OPEN, REFRESH
+from hsmctl.screens.state.command_list import CHECK, FILTER, FIX, OPEN
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.check_verdict import hsm_tiles
-from hsmctl.screens.views.fleet_empty import ASKING
-from hsmctl.screens.views.fleet_table import no_problem_line, problem_columns
+from hsmctl.screens.views.fleet_table import fleet_verdict
 from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.views.problem_panel import problem_columns, problem_keys
 from hsmctl.screens.widgets.facts import problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
-from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tiles import tile_lines
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-
-_NEXT: TableColumn[Problem] = TableColumn(
-    heading=("NEXT",),
-    text=lambda problem: problem.next_step,
-    role=TextRole.ACCENT,
-    width=20,
-    grows=True,
-    from_width=150,
-)
 
 
 class AttentionScreen(OverallScreen):
     """The findings of all clusters."""
 
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, HSM, REFRESH, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, CHECK, FILTER)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*OverallScreen.commands, CHECK)
+    has_verdict = True
 
     def __init__(self, sessions: SessionGroup) -> None:
-        self.problems: Table[Problem] = Table((), lambda problem: problem.identity, id="problems")
-        super().__init__(sessions, ("fleet", "attention"), self.problems)
+        self.problems: Table[Problem] = Table(
+            (), lambda problem: problem.identity, id="problems", empty=((("Nothing to list", TextRole.MUTED),),)
+        )
+        super().__init__(sessions, self.problems)
 
     @property
     def cluster(self) -> Cluster | None:
         """The cluster of the selected finding."""
         return self.problems.current.cluster if self.problems.current else super().cluster
+
+    @property
+    def problem(self) -> Problem | None:
+        """The selected problem."""
+        return self.problems.current
 
     @property
     def selected_id(self) -> str | None:
@@ -60,16 +57,11 @@ class AttentionScreen(OverallScreen):
         """When the findings were read."""
         return self.fleet.status_read_at
 
-    def body(self) -> ComposeResult:
-        """Findings and details."""
-        yield self.problems
-        yield self.detail
-
     def show(self) -> None:
-        """Show the findings, or how far it is known that there are none."""
-        found, none = self._sessions.problems, (("There is no cluster.", TextRole.MUTED),)
-        self.problems.set_empty_text(ASKING if self.fleet.clusters is None else (no_problem_line(self.fleet) or none,))
-        self.problems.show(found, (*problem_columns(found), _NEXT))
+        """Show the problems, or how far it is known that there are none."""
+        found, fleet = self._sessions.problems, self.fleet
+        self.verdict.draw(lambda room: fleet_verdict(fleet, found, room.width))
+        self.problems.show(found, problem_columns(found, self.session.connection.clock.now, of_several=True))
 
     def describe(self, width: int) -> Description | None:
         """The selected finding in full."""
@@ -85,7 +77,7 @@ class AttentionScreen(OverallScreen):
         problem = self.problems.current
         if problem is None:
             return []
-        lines = problem_lines((problem,), room.width)
-        if problem.cluster:
+        lines = [*problem_lines((problem,), room.width), (), problem_keys(problem, 0)]
+        if problem.cluster and problem.hsms:
             lines += [(), *tile_lines(hsm_tiles(problem.cluster, self.fleet), room - (0, len(lines) + 1))]
-        return with_legend(lines, room.width, room.height)
+        return lines

@@ -6,9 +6,10 @@ The app manages the stack of screens.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
 
 from hsmctl.screens.state.command import (
@@ -16,13 +17,31 @@ from hsmctl.screens.state.command import (
     Offer,
     UiCommand,
     bindings,
-    command_of_action,
     completions,
     keycaps,
 )
-from hsmctl.screens.state.command_list import ABANDON, ACTIONS, COMMON, FILTER, HELP, LINE, OPEN
+from hsmctl.screens.state.command_list import (
+    ABANDON,
+    ACTIONS,
+    BACKUPS,
+    CLUSTER,
+    COMMON,
+    FILTER,
+    FLEET,
+    HELP,
+    HSM,
+    LINE,
+    NOUNS,
+    OPEN,
+    OPERATION,
+    OTHER_SCREENS,
+    OVERVIEW,
+    TABS,
+    TIMELINE,
+)
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.views import table_commands
 from hsmctl.screens.views.unavailable_command import (
     find_command,
@@ -32,9 +51,11 @@ from hsmctl.screens.views.unavailable_command import (
     why_refused,
     why_unavailable,
 )
+from hsmctl.screens.widgets.banner import Banner
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, Spans
 from hsmctl.screens.widgets.header import Header, KeyLine
+from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.prompt import CommandLine, FilterLine
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import SCREEN_CSS
@@ -43,13 +64,13 @@ from textual.app import ComposeResult
 from textual.geometry import Size
 from textual.message import Message
 from textual.screen import Screen
-from textual.widget import Widget
 
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.text_format import age
 
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.state.problem import Problem
+    from hsmctl.screens.widgets.tabs import ViewTabs
     from hsmctl.screens.widgets.wait_window import WaitWindow
     from textual.types import CSSPathType
 
@@ -62,7 +83,7 @@ Description = tuple[str, Sequence[Spans]]
 
 _WINDOW = 104
 """Longest line in a window with details."""
-_WIDTHS = [(0, "-narrow"), (160, "-wide")]
+_WIDTHS = [(0, "-narrow"), (100, "-medium"), (160, "-wide")]
 _HEIGHTS = [(0, "-short"), (36, "-tall")]
 """The CSS classes that a screen gets from a width or height on."""
 
@@ -71,12 +92,6 @@ def _fitting(size: Size) -> Iterator[str]:
     """Yield the CSS classes for this size. Textual sets them too, but only after the first drawing."""
     for length, steps in ((size.width, _WIDTHS), (size.height, _HEIGHTS)):
         yield max((least, name) for least, name in steps if length >= least)[1]
-
-
-class Area(Widget):
-    """A container that draws only its background."""
-
-    BLANK = True
 
 
 class Location(NamedTuple):
@@ -105,6 +120,10 @@ class BaseScreen(Screen[None]):
     VERTICAL_BREAKPOINTS = _HEIGHTS
     noun = "fleet"
     """The name it was opened by."""
+    has_verdict: ClassVar[bool] = False
+    """Whether the screen draws a verdict in its banner."""
+    details_beside: ClassVar[bool] = False
+    """Whether the table is narrow enough to have the details beside it from 100 columns on."""
 
     class FormOpened(Message):
         """The form of a shell command is wanted. `window` covers the screen, so that the next keys reach the form."""
@@ -113,14 +132,19 @@ class BaseScreen(Screen[None]):
             super().__init__()
             self.screen, self.command, self.arguments, self.window = screen, command, arguments, window
 
-    def __init__(self, session: ContextSession, path: Sequence[str], table: Table[Any]) -> None:
-        """`path` is shown in the header and identifies the screen; `table` has the cursor and is filtered."""
+    def __init_subclass__(cls, **options: Any) -> None:  # noqa: ANN401 - Textual's
+        """Bind the keys of the screen's own commands; they hide those of all screens."""
+        cls.BINDINGS = bindings(cls.commands[len(COMMON) :])
+        super().__init_subclass__(**options)
+
+    def __init__(self, session: ContextSession, table: Table[Any]) -> None:
+        """`table` has the cursor and is filtered."""
         super().__init__(classes=" ".join(_fitting(self.app.size)))
         self._session = session
-        self.path = tuple(path)
         self.table = table
         self._key_line = KeyLine()
-        self._header = Header(session.connection.context)
+        self._header = Header()
+        self._tabs: ViewTabs | None = None
         self._epoch, self._loaded_at = session.epoch, session.connection.clock.now()
         self._fleet_shown: FleetState | None = None
         self._set_up = False
@@ -129,7 +153,9 @@ class BaseScreen(Screen[None]):
         """A command that was typed on another screen, with its arguments. It runs when the data is there."""
         self._later: tuple[str, str] | None = None
         """Screen and cluster to open once the clusters are known."""
-        self.detail = Detail(id="detail", blank=not session.fleet.answered)
+        self.verdict = Banner(id="verdict")
+        self.detail = Detail(id="detail")
+        self.detail_panel = Panel("Details", self.detail, id="details")
 
     @property
     def hsmctl_app(self) -> HsmctlApp:
@@ -141,6 +167,27 @@ class BaseScreen(Screen[None]):
         """The screen's cluster, the selected one, or the only one."""
         clusters = self.hsmctl_app.sessions.fleet.clusters or ()
         return clusters[0] if len(clusters) == 1 else None
+
+    @cached_property
+    def list_panel(self) -> Panel:
+        """The panel around the table."""
+        return Panel("", self.table, id="list")
+
+    @property
+    def opened_by(self) -> UiCommand:
+        """The command that opens this screen."""
+        return next(each for each in NOUNS if each.name == self.noun)
+
+    @property
+    def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
+        """The end of the path in the header, with the command that leads to each name."""
+        return ((self.opened_by.title, self.opened_by),)
+
+    @property
+    def problem(self) -> Problem | None:
+        """The problem that `f` fixes: the selected one, or the worst that this screen is about."""
+        found = (each for each in self._problems() if each.noun == self.noun)
+        return next(found, None)
 
     @property
     def selected_id(self) -> str | None:
@@ -194,29 +241,54 @@ class BaseScreen(Screen[None]):
         return next((hsm.hsm_id for hsm in hsms if hsm.hsm_id == self.selected_id), "")
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Tell Textual whether a command can be used now."""
-        name = command_of_action(action, parameters)
-        command = next((command for command in self.commands if command.name == name), None)
-        if command is None or not self.is_mounted:
-            return True
-        return command.runs(self)
+        """Tell Textual whether the command of a key can be used now."""
+        return action != "run" or not self.is_mounted or self._command(str(parameters[0])).runs(self)
+
+    async def action_run(self, name: str) -> None:
+        """Run the command of a key."""
+        await self.perform(self._command(name))
 
     async def perform(self, command: UiCommand, argument: str = "") -> None:
-        """Run a command. One of another screen opens that screen first, unless it is a form."""
-        if command.form:
+        """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form."""
+        if command.changes and not self.session.arming.armed:
+            self.when_allowed(partial(self.perform, command, argument))
+        elif command.form:
             self._open_form(command, argument)
-        elif command in self.commands:
+        elif any(each.name == command.name for each in self.commands):
             await self.app.run_action(command.action(argument), self)
         else:
-            self.hsmctl_app.go(screen_of(command.name), self.cluster, self.hsm_id)
-            if isinstance(there := self.app.screen, BaseScreen) and there is not self:
-                there.call_later(there.take_over, command.name, argument)
+            self.hand_over(screen_of(command.name), command, argument)
+
+    def hand_over(self, noun: str, command: UiCommand, argument: str) -> None:
+        """Open another screen, and run a command there."""
+        self.hsmctl_app.go(noun, self.cluster or self.hsmctl_app.last_cluster, self.hsm_id)
+        if isinstance(there := self.app.screen, BaseScreen) and there is not self:
+            there.call_later(there.take_over, command.name, argument)
+
+    def open_problem(self, problem: Problem) -> None:
+        """Open the screen that shows a problem best, at its row."""
+        if problem.cluster is None and problem.noun == OPERATION.name:
+            self.hsmctl_app.go(problem.noun, None, problem.about)
+        elif problem.cluster is None or problem.noun == self.noun:
+            self.action_describe()
+        else:
+            self.hsmctl_app.go(problem.noun, problem.cluster, problem.hsms[0] if problem.noun == HSM.name else "")
+
+    def when_allowed(self, change: Callable[[], Awaitable[object]]) -> None:
+        """Ask whether changes are allowed from now on; if so, go on."""
+        from hsmctl.screens.widgets.allow_window import AllowWindow
+
+        async def answered(allowed: bool | None) -> None:  # noqa: FBT001 - Textual's
+            if allowed:
+                await change()
+
+        self.app.push_screen(AllowWindow(self.session.arming, context_name(self.session)), answered)
 
     def keys_of(self, command: UiCommand) -> tuple[str, ...]:
         """Return the keys of a command as shown to users, without those that this screen uses otherwise."""
         key_of = self.hsmctl_app.key_of
         own = self.commands[len(COMMON) :]
-        taken = {key for each in own if each is not command for key in keycaps(key_of(each.name, each.key))}
+        taken = {key for each in own if each.name != command.name for key in keycaps(key_of(each.name, each.key))}
         return tuple(key for key in keycaps(key_of(command.name, command.key)) if key not in taken)
 
     def offers(self) -> list[Offer]:
@@ -267,15 +339,9 @@ class BaseScreen(Screen[None]):
     def update_header(self) -> None:
         """Update the header and the key line."""
         if self.on_top:
-            app, old = self.hsmctl_app, age(self.session.connection.clock.now(), self.data_time)
-            self._header.show(
-                self.path,
-                self.session,
-                old,
-                app.sessions,
-                paused=not app.every,
-                background=len(app.background_commands.titles),
-            )
+            self._header.show(self)
+            if self._tabs:
+                self._tabs.mark({each.noun: each.mark for each in reversed(self._problems())})
             last = (ACTIONS, LINE, HELP)
             first = [command for command in self.current_commands if command.runs(self) and command not in last]
             self._key_line.show([(self._way(command), command) for command in (*first, *last)])
@@ -299,6 +365,7 @@ class BaseScreen(Screen[None]):
         if self.on_top:
             self.catch_up()
             self.update_header()
+            self.verdict.update()
 
     def on_screen_resume(self) -> None:
         """Catch up on what happened while another screen was shown."""
@@ -309,9 +376,9 @@ class BaseScreen(Screen[None]):
         """Leave notifications to the window above, so that they are not shown twice."""
         self.query("ToastRack").set(visible=False)
 
-    def is_same(self, other: object) -> bool:
-        """Return whether it is the same screen of the same context and region."""
-        return isinstance(other, type(self)) and (other.path, other.session) == (self.path, self.session)
+    def list_note(self, shown: int, total: int) -> str:
+        """Return the note below the table."""
+        return f"{shown:,} of {total:,}" if shown < total else f"{total:,}"
 
     def describe(self, width: int) -> Description | None:  # noqa: ARG002 - for the screens that have something to tell
         """Return all details of the selected item, wrapped to this width."""
@@ -331,12 +398,21 @@ class BaseScreen(Screen[None]):
         return ()
 
     def body(self) -> ComposeResult:
-        """The widgets between the header and the key line."""
-        yield self.table
+        """The widgets between the tabs and the key line: by default the verdict, the table and its details."""
+        self.list_panel.entitle(self.opened_by.title)
+        if self.has_verdict:
+            yield self.verdict
+        yield Split(self.list_panel, self.detail_panel, classes="-beside" if self.details_beside else "")
 
     def compose(self) -> ComposeResult:
-        """Header, body, and key line."""
+        """Header, tabs, body, and key line. The list of all clusters has no tabs: they belong to one cluster."""
         yield self._header
+        if self.noun != FLEET.name:
+            from hsmctl.screens.widgets.tabs import ViewTabs
+
+            tab = CLUSTER.name if self.noun == HSM.name else self.noun
+            self._tabs = ViewTabs(tab, {each: self._way(each) for each in TABS})
+            yield self._tabs
         with Area(id="body"):
             yield from self.body()
         yield self._key_line
@@ -372,11 +448,15 @@ class BaseScreen(Screen[None]):
         self.catch_up()
 
     def action_back(self) -> None:
-        """Remove the filter, or go up the path."""
+        """Remove the filter, or go up: from an HSM to all, from a tab to the overview, from there to all clusters."""
         if self.query(FilterLine):
             self._leave_filter(drop=True)
+        elif self.noun == HSM.name:
+            self.hsmctl_app.go(CLUSTER.name, self.cluster, self.hsm_id)
+        elif self.noun != OVERVIEW.name and self.hsmctl_app.last_cluster:
+            self.hsmctl_app.go(OVERVIEW.name, self.hsmctl_app.last_cluster)
         else:
-            self.hsmctl_app.go_up(len(self.path) - 1)
+            self.hsmctl_app.go(FLEET.name, None)
 
     async def action_filter(self) -> None:
         """Open the filter line."""
@@ -394,16 +474,33 @@ class BaseScreen(Screen[None]):
         """Open the help."""
         from hsmctl.screens.widgets.help_window import HelpWindow
 
-        self.app.push_screen(HelpWindow(self.path, self.offers()))
+        self.app.push_screen(HelpWindow(self.opened_by.title, self.offers()))
 
     @on(Table.MenuWanted)
     def action_actions(self) -> None:
         """Open the menu of everything that can be done here."""
-        from hsmctl.screens.widgets.actions_window import ActionsWindow
+        from hsmctl.screens.widgets.actions_window import ActionsWindow, menu_of
 
         self.table.keep_selection()
-        title = self.selected_id or self.path[-1]
-        self.app.push_screen(ActionsWindow(title, self.offers(), lambda it: self.post_message(KeyLine.Chosen(it))))
+        title = f"Actions · {self.selected_id or self.opened_by.title}"
+        self.app.push_screen(ActionsWindow(title, menu_of(self.offers()), self._chosen))
+
+    def action_more(self) -> None:
+        """Open the menu of the screens that have no tab."""
+        from hsmctl.screens.widgets.actions_window import ActionsWindow
+
+        listed = (BACKUPS, TIMELINE, *OTHER_SCREENS) if self.has_class("-narrow") else OTHER_SCREENS
+        offers = [offer for offer in self.offers() if offer.command in listed]
+        self.app.push_screen(ActionsWindow("More", offers, self._chosen))
+
+    async def action_fix(self) -> None:
+        """Open the fix of the selected problem."""
+        from hsmctl.screens.views.fix import open_fix
+
+        if self.problem:
+            await open_fix(self, self.problem)
+        else:
+            self.notify("Nothing to fix here; ! lists all problems")
 
     async def action_shell(self, name: str = "") -> None:
         """Open a shell on a client host; if there are several, ask which."""
@@ -460,7 +557,7 @@ class BaseScreen(Screen[None]):
         """Open a screen, for the named or the current cluster. If the clusters are not known yet, open it later."""
         known = self.session.fleet, self.hsmctl_app.sessions.fleet
         named = (found for fleet in known if (found := fleet.cluster(name)))
-        cluster = next(named, None) if name else self.cluster
+        cluster = next(named, None) if name else self.cluster or self.hsmctl_app.last_cluster
         if cluster is None and self._unknown and (name or self._about_cluster(noun)):
             self._later = (noun, name)
             self.notify(f"{noun} opens when AWS has listed the clusters", markup=False)
@@ -559,12 +656,29 @@ class BaseScreen(Screen[None]):
 
     def _take_keyboard(self) -> None:
         """Focus the table, unless a line was opened meanwhile: keys can arrive faster than screens are drawn."""
-        if not self._typing:
+        if not self._typing and all(each.display for each in self.table.ancestors):
             self.set_focus(self.table)
 
     def _count_rows(self) -> None:
+        shown, total = self.table.counts
+        if self.table.parent is self.list_panel:
+            self.list_panel.note(self.list_note(shown, total) if total else "")
         for line in self.query(FilterLine):
-            line.say(*self.table.counts)
+            line.say(shown, total)
+
+    def _command(self, name: str) -> UiCommand:
+        return next(command for command in reversed(self.commands) if command.name == name)
+
+    def _chosen(self, command: UiCommand) -> None:
+        self.post_message(KeyLine.Chosen(command))
+
+    def _problems(self) -> Sequence[Problem]:
+        """The problems of the screen's cluster, and those that belong to none; worst first."""
+        cluster = self.cluster or self.hsmctl_app.last_cluster
+        found = self.hsmctl_app.sessions.problems
+        return [
+            each for each in found if not (cluster and each.cluster) or each.cluster.cluster_id == cluster.cluster_id
+        ]
 
     def _go_to_hsm(self, name: str) -> None:
         """Open the HSM whose id ends like this; without a name, the cluster's worst."""
@@ -585,14 +699,11 @@ class BaseScreen(Screen[None]):
         self.app.push_screen(window)
         self.post_message(self.FormOpened(self, command, arguments, window))
 
-    @on(Header.PathClicked)
-    def _path_clicked(self, event: Header.PathClicked) -> None:
-        self.hsmctl_app.go_up(event.depth)
-
     @on(Table.Moved)
     def _moved(self) -> None:
         if self._detail_of != self.table.current_identity:
             self._detail_of, self.detail.top = self.table.current_identity, 0
+        self.detail_panel.entitle(self.selected_id or "Details")
         self.detail.draw(self._detail)
 
     def _detail(self, room: Size) -> Iterable[Spans]:  # noqa: ARG002 - for screens with details

@@ -1,22 +1,15 @@
-"""Details of a cluster: certificate chains, backups and running changes."""
+"""Details of a cluster: certificate chains and running changes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age
-
-SHOWN = 5
-"""Number of backups listed."""
-
-_BACKUPS = {BackupState.READY: Mark.REPORTED, BackupState.CREATE_IN_PROGRESS: Mark.PENDING}
 
 
 def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
@@ -24,31 +17,13 @@ def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
     held = cluster.certificates
     if not any((held.csr, held.hsm, held.cluster, held.aws_hardware, held.manufacturer_hardware)):
         return
-    yield ((" CERTIFICATES", TextRole.STRONG),)
+    yield ((" Certificates", TextRole.HEADING),)
     if held.hsm or held.aws_hardware or held.manufacturer_hardware:
         yield from _chain("AWS", ("HSM", held.hsm), ("AWS hardware", held.aws_hardware), "AWS root")
         made = ("manufacturer hardware", held.manufacturer_hardware)
         yield from _chain("vendor", ("HSM", held.hsm), made, "manufacturer root")
     request = ("signing request", held.csr) if held.csr and not held.cluster else ("cluster", held.cluster)
     yield from _chain("yours", request, "customer CA")
-
-
-def backup_lines(found: Sequence[Backup], now: datetime) -> Iterator[Spans]:
-    """The newest backups, with their age."""
-    if not found:
-        return
-    yield ((f" BACKUPS {len(found)}", TextRole.STRONG),)
-    width = max(len(backup.state) for backup in found[:SHOWN])
-    for backup in found[:SHOWN]:
-        mark = _BACKUPS.get(backup.state, Mark.UNPROVEN)
-        kept = "   never deleted" if backup.never_expires else ""
-        yield (
-            (" ", TextRole.PLAIN),
-            sign(mark),
-            (f" {backup.backup_id}", TextRole.PLAIN),
-            (f"  {backup.state.upper():<{width}}", TextRole.MUTED),
-            (f"{age(now, backup.created):>8}{kept}", TextRole.MUTED),
-        )
 
 
 def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Spans]:

@@ -30,7 +30,7 @@ def checked_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
             near = get_close_matches(name, known, 1)
             raise UsageError(f"ui.keys.{name}", "unknown command", f"did you mean {near[0]}?" if near else "")
         if not known[name]:
-            raise UsageError(f"ui.keys.{name}", "commands that change something cannot have a key", f":{name}")
+            raise UsageError(f"ui.keys.{name}", "this command cannot have a key", f":{name}")
         if not _KEYS.fullmatch(wanted):
             hint = "for example f5, ctrl+r or S; separate several with commas"
             raise UsageError(f"ui.keys.{name}", f"{wanted or 'empty text'} is not a key", hint)

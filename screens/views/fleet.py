@@ -1,33 +1,22 @@
-"""The fleet screen: problems, all clusters with the worst first, and details of the selected one."""
+"""All clusters with the worst first, their problems, and details of the selected one."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.screens.state.command import UiCommand, bindings, needs_initialization
-from hsmctl.screens.state.command_list import (
-    CEREMONY,
-    CHECK,
-    CREATE,
-    DESCRIBE,
-    FILTER,
-    HELP,
-    KEY,
-    LINE,
-    NET,
-    OPEN,
-    OVERVIEW,
-    REFRESH,
-    SYNC,
-)
+from hsmctl.screens.state.command import UiCommand, needs_initialization
+from hsmctl.screens.state.command_list import CEREMONY, CHECK, CREATE, DESCRIBE, FILTER, FIX, MORE, OPEN, REFRESH
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.views import fleet_empty
-from hsmctl.screens.views.base_screen import Area, BaseScreen, Description
+from hsmctl.screens.views.base_screen import BaseScreen, Description
 from hsmctl.screens.views.overall_screen import OverallScreen
+from hsmctl.screens.views.problem_panel import ProblemPanel
 from hsmctl.screens.widgets.detail import Detail, fact_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole
+from hsmctl.screens.widgets.glyph import Spans
+from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
 from textual import on
 from textual.app import ComposeResult
@@ -45,28 +34,32 @@ class FleetScreen(OverallScreen):
 
     CSS_PATH = None
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, CHECK, CREATE)
-    BINDINGS = bindings([CHECK])
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SYNC, KEY, OVERVIEW)
 
     def __init__(self, sessions: SessionGroup) -> None:
-        self.clusters: Table[Cluster] = Table(
-            (), lambda cluster: cluster.cluster_id, id="clusters", empty=fleet_empty.ASKING
-        )
-        self.attention: Table[Problem] = Table((), lambda problem: problem.identity, id="attention")
+        self.clusters: Table[Cluster] = Table((), lambda cluster: cluster.cluster_id, id="clusters")
+        connection = sessions.members[0].connection
+        self._last_known = None if sessions.many else read_last_known(connection)
+        self._problems_panel = ProblemPanel(connection.clock.now, of_several=True)
         self._on_problems = False
-        self.calm = Detail(id="calm")
-        self.lanes = Detail(id="lanes")
-        super().__init__(sessions, ("fleet",), self.clusters)
+        self._figures = Detail()
+        super().__init__(sessions, self.clusters)
+        self.list_panel.entitle("Clusters")
+        self._below = Split(Panel("All clusters", self._figures, id="figures"), self.detail_panel)
+        self._below.display = False
 
     @property
     def cluster(self) -> Cluster | None:
         """The selected cluster, or the cluster of the selected problem."""
-        return self.problem.cluster if self.problem else self.clusters.current
+        return self._selected_problem.cluster if self._selected_problem else self.clusters.current
 
     @property
     def problem(self) -> Problem | None:
-        """The selected problem, if the list of problems had the focus last."""
-        return self.attention.current if self._on_problems else None
+        """The selected problem, or the worst of the selected cluster."""
+        return self._selected_problem or next(iter(self._problems()), None)
+
+    @property
+    def _selected_problem(self) -> Problem | None:
+        return self._problems_panel.table.current if self._on_problems else None
 
     @property
     def selected_id(self) -> str | None:
@@ -77,20 +70,19 @@ class FleetScreen(OverallScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if self.cluster is None:
-            return (*((DESCRIBE,) if self.fleet.error else ()), REFRESH, CREATE, LINE, HELP)
-        return (OPEN, CEREMONY, NET, FILTER, LINE, HELP) if needs_initialization(self) else self.main_commands
+            return (*((DESCRIBE,) if self.fleet.error else ()), CREATE, REFRESH, MORE)
+        first = CEREMONY if needs_initialization(self) else FIX if self.problem else CHECK
+        return OPEN, first, CREATE, FILTER, MORE
 
     def body(self) -> ComposeResult:
-        """The clusters, which is all that the first frame shows."""
-        yield Area(self.clusters, id="main")
+        """The verdict and the clusters, which is all that the first frame shows."""
+        yield self.verdict
+        yield self.list_panel
 
     async def add_panes(self) -> None:
-        """Add the problems above the clusters, the overview if there is room, and the details beside or below."""
+        """Add the problems, the figures of all clusters, and the details."""
         if self.is_attached:  # not if a signal has ended the app meanwhile
-            main = self.query_one("#main")
-            main.mount(self.calm, self.attention, before=self.clusters)
-            main.mount(self.lanes)
-            await self.mount(self.detail, after=main)
+            await self.query_one("#body").mount(self._problems_panel, self._below)
 
     @on(ScreenResume)
     def _keep_first_styles(self, event: ScreenResume) -> None:
@@ -100,34 +92,39 @@ class FleetScreen(OverallScreen):
     def move(self, sessions: SessionGroup) -> None:
         """Show other contexts or regions."""
         self._sessions = sessions
-        self.clusters.set_empty_text(fleet_empty.ASKING)
+        self._last_known = None if sessions.many else read_last_known(sessions.members[0].connection)
         self.clusters.show((), ())
-        self.attention.show((), ())
         self.update_data(sessions.fleet)
 
     def show(self) -> None:
-        """Show the data once there is any, problems first."""
-        if self.fleet.answered:
-            self._show_answers(self.fleet)
+        """Show the data once there is any; until then, what was last known."""
+        fleet, now = self.fleet, self.session.connection.clock.now
+        if fleet.answered:
+            self._show_answers(fleet)
         else:
-            self.attention.display = self.calm.display = False
-        self.lanes.draw(self._lanes)
+            self.verdict.draw(lambda room: fleet_empty.waiting_lines(self._last_known, now(), room.width))
+            self.clusters.set_empty_text(fleet_empty.last_known_lines(self._last_known))
+            self._problems_panel.show(())
+        self._below.display = bool(fleet.clusters)
+        self.list_panel.set_class(bool(fleet.clusters), "fitted")
         self.call_after_refresh(self._moved)
 
     def _show_answers(self, fleet: FleetState) -> None:
-        from hsmctl.screens.views.fleet_table import cluster_columns, no_problem_line, problem_columns, worst_first
+        from hsmctl.screens.views.fleet_panels import FleetPanels
+        from hsmctl.screens.views.fleet_table import cluster_columns, fleet_verdict, worst_first
 
-        found = self._sessions.problems
-        self.attention.show(found, problem_columns(found))
-        self.attention.display = bool(found)
-        self.calm.display = not found and bool(fleet.clusters)
-        self.calm.draw(lambda _: [((" ", TextRole.PLAIN), *no_problem_line(fleet))])
+        found, now = self._sessions.problems, self.session.connection.clock.now()
+        self._problems_panel.show(
+            [each for each in found if fleet.clusters is not None or each.error is not fleet.error]
+        )
+        self.verdict.draw(lambda room: fleet_verdict(fleet, found, room.width))
         if fleet.clusters is not None:
             self.clusters.set_empty_text(fleet_empty.no_cluster_lines(self.session))
             columns = self.clusters.rows.columns or cluster_columns(self._sessions)
             self.clusters.show(worst_first(fleet.clusters, fleet), columns)
+            self._figures.draw(FleetPanels(self.clusters.rows.items, fleet, now).lines)
         elif fleet.error:
-            self.clusters.set_empty_text(fleet_empty.UNKNOWN)
+            self.clusters.set_empty_text(list(fleet_empty.aws_error_lines(fleet.error, self.session)))
 
     def update_header(self) -> None:
         """Update the ages, including those in the table."""
@@ -138,48 +135,36 @@ class FleetScreen(OverallScreen):
         """The error of the selected problem, or the cluster."""
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
-        error = self.problem.error if self.problem else None if self.cluster else self.fleet.error
+        problem = self._selected_problem
+        error = problem.error if problem else None if self.cluster else self.fleet.error
         if error:
             return error_details(error)
-        if self.problem and self.problem.about:
-            return self.problem.brief, problem_lines((self.problem,), width)
+        if problem and problem.about:
+            return problem.brief, problem_lines((problem,), width)
         return (cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width)) if self.cluster else None
 
     def action_open(self) -> None:
         """Open the screen about the selected problem, or the selected cluster."""
-        if self.problem:
-            self.open_problem(self.problem)
+        if self._selected_problem:
+            self.open_problem(self._selected_problem)
         elif self.cluster is None:
             self.action_describe()
         else:
-            self.hsmctl_app.go("cluster", self.cluster)
+            self.hsmctl_app.go("overview", self.cluster)
 
     def on_descendant_focus(self, event: DescendantFocus) -> None:
         """Note which list is meant; a command line or a window does not change that."""
-        if isinstance(event.widget, Table) and self._on_problems != (event.widget is self.attention):
-            self._on_problems = event.widget is self.attention
-            self.detail.update()
+        if isinstance(event.widget, Table) and self._on_problems != (event.widget is self._problems_panel.table):
+            self._on_problems = not self._on_problems
+            self._moved()
 
     def _detail(self, room: Size) -> Iterable[Spans]:
-        """The selected cluster, or why there is none."""
-        cluster, error = self.cluster, self.fleet.error
-        if cluster is None and not error:
-            from hsmctl.screens.widgets.facts import problem_lines
+        """The HSMs and the facts of the selected cluster."""
+        if self.cluster is None:
+            return ()
+        from hsmctl.screens.views.check_verdict import hsm_tiles
+        from hsmctl.screens.widgets.facts import cluster_facts
+        from hsmctl.screens.widgets.tiles import tile_lines
 
-            return problem_lines((self.problem,) if self.problem else self.fleet.unfinished, room.width)
-        if cluster is None:
-            return fleet_empty.aws_error_lines(error, self.session, room.width) if error else ()
-        from hsmctl.screens.views.fleet_details import selected_cluster_lines
-
-        return selected_cluster_lines(cluster, self.fleet, room, self.problem)
-
-    def _lanes(self, room: Size) -> list[Spans]:
-        """The overview of all clusters, and the legend."""
-        from hsmctl.screens.widgets.legend import with_legend
-
-        lines = list[Spans]([()])
-        if clusters := self.clusters.rows.items:
-            from hsmctl.screens.views.overview_panels import Overview
-
-            lines += Overview(clusters, self.fleet, self.session.connection.clock.now()).lines(room - (0, 4))
-        return with_legend(lines, room.width, room.height)
+        tiles = tile_lines(hsm_tiles(self.cluster, self.fleet), room)
+        return [*tiles, *([()] if tiles else []), *fact_lines(cluster_facts(self.cluster), room.width)]

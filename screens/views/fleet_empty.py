@@ -3,51 +3,59 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 
-from hsmctl.screens.state.command_list import CREATE
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.state.last_known import LastKnown
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age
 
-ASKING: Sequence[Spans] = (((f"{Mark.PENDING.glyph} asking AWS for the clusters", TextRole.ACCENT),),)
-UNKNOWN: Sequence[Spans] = ((("The clusters could not be read.", TextRole.STRONG),),)
 _LAB = ("hsmctl lab up", "create a test cluster on this machine, without AWS; then hsmctl ui --lab")
+
+
+def waiting_lines(known: LastKnown | None, now: datetime, width: int) -> list[Spans]:
+    """Show the verdict until AWS has answered."""
+    if known is None:
+        return verdict_lines(Mark.PENDING, "loading", "Asking AWS for the clusters", width)
+    says = f"This is the state of {age(now, known.at)} ago. Asking AWS for the current one."
+    return verdict_lines(Mark.PENDING, "last known", says, width)
+
+
+def last_known_lines(known: LastKnown | None) -> Sequence[Spans]:
+    """Show the clusters as they were, dimmed."""
+    lines: list[Spans] = []
+    for cluster in known.clusters if known else ():
+        lines.append(((f"{cluster.name}  ", TextRole.STRONG), (cluster.verdict, TextRole.MUTED)))
+        lines += (((f"  {mark.glyph} ", TextRole.MUTED), (text, TextRole.MUTED)) for mark, text in cluster.lines)
+    return lines or [()]
 
 
 def no_cluster_lines(session: ContextSession) -> Sequence[Spans]:
     """AWS answered, and there is no cluster."""
-    fleet = session.fleet
     steps = [
-        (
-            f":{CREATE.name}" if session.arming.armed else f":arm, :{CREATE.name}",
-            "create one; then :ceremony initializes it",
-        ),
+        ("+", "create a cluster"),
         (":region NAME", "look in another region"),
         (":context NAME", "look in another account"),
     ]
-    return (
-        ((f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}.", TextRole.STRONG),),
-        (("A cluster is a group of HSMs that hold the same keys; AWS shows none here.", TextRole.MUTED),),
-        (),
-        *_steps([*steps, *([] if session.lab else [_LAB])]),
-    )
+    return ((), *_steps([*steps, *([] if session.lab else [_LAB])]))
 
 
-def aws_error_lines(error: HsmctlError, session: ContextSession, width: int) -> Iterator[Spans]:
+def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spans]:
     """AWS could not be asked: the whole error and what to do next."""
-    yield from note_lines(sign(Mark.UNREADABLE), f"{error.what}: {error.why}", width)
+    yield sign(Mark.UNREADABLE), (f" {error.what}: {error.why}", TextRole.PLAIN)
     yield ()
-    yield from note_lines(("▸", TextRole.ACCENT), error.hint or "press r to try again", width)
+    yield ("► ", TextRole.ACCENT), (error.hint or "press r to try again", TextRole.PLAIN)
     yield ()
     steps = [("r", "try again now"), ("hsmctl config show", "show the account, region and profile in use")]
     if not session.connection.context.name:
         steps += [("hsmctl config init", "create a configuration file"), _LAB]
     elif session.lab and isinstance(error, Unreachable):
         steps.append(("hsmctl lab up", "start or repair the lab"))
-    yield from (((" ", TextRole.PLAIN), *line) for line in _steps(steps))
+    yield from _steps(steps)
 
 
 def _steps(steps: Sequence[tuple[str, str]]) -> Iterable[Spans]:

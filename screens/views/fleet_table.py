@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from itertools import pairwise
 
 from hsmctl.screens.state.cluster_problems import cluster_mark, finding_mark, problems_of
+from hsmctl.screens.state.cluster_verdict import Verdict, problem_word
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views.check_verdict import result_age, result_cell, result_words
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
 
@@ -78,40 +79,32 @@ def cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]:
     )
 
 
-def problem_columns(found: Sequence[Problem]) -> tuple[TableColumn[Problem], ...]:
-    """Return the columns for problems. A cluster's name is dimmed if the line above has the same."""
-    again = {one.identity for above, one in pairwise(found) if _whose(above) == _whose(one)}
-
-    def origin(problem: Problem) -> Spans:
-        said = TextRole.MUTED if problem.identity in again else TextRole.STRONG
-        return sign(problem.mark), (f" {_whose(problem)}", said)
-
-    return (
-        TableColumn(heading=(f"ATTENTION {len(found)}",), text=_whose, draw=origin, width=11, grows=True),
-        TableColumn(heading=("",), text=lambda problem: problem.text, width=20, grows=True),
-    )
+def fleet_verdict(fleet: FleetState, found: Sequence[Problem], width: int) -> list[Spans]:
+    """Show the verdict on all clusters; it only says what was really checked."""
+    mark, word, says = _verdict(fleet, found)
+    skipped = mark is Mark.REPORTED and not all(_users_read(each, fleet) for each in fleet.clusters or ())
+    return verdict_lines(mark, word, f"{says}; users and quorum were not checked" if skipped else says, width)
 
 
-def no_problem_line(fleet: FleetState) -> Spans:
-    """Return the line shown without problems; it only says what was really checked."""
+def _verdict(fleet: FleetState, found: Sequence[Problem]) -> Verdict:
     clusters = fleet.clusters
-    if not clusters:
-        return ()
+    if clusters is None:
+        return Verdict(Mark.UNREADABLE, "unknown", "Could not read the clusters")
+    total = counted(len(clusters), "cluster")
+    if found:
+        affected = len({each.cluster.cluster_id for each in found if each.cluster})
+        says = counted(len(found), "problem") + (f" in {affected} of {total}" if affected else "")
+        return Verdict(found[0].mark, problem_word(found[0]), says)
     if fleet.awaited:
-        return sign(Mark.PENDING), (f" waiting for {counted(fleet.awaited, 'region')}", TextRole.ACCENT)
-    unchecked = [cluster for cluster in clusters if not fleet.check(cluster).complete]
-    unread = [cluster for cluster in clusters if cluster.cluster_id not in fleet.statuses]
+        return Verdict(Mark.PENDING, "checking", f"Waiting for {counted(fleet.awaited, 'region')}")
+    if not clusters:
+        return Verdict(Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}")
     if fleet.complete:
-        words = f" nothing needs attention in {counted(len(clusters), 'cluster')}"
-        rest = "" if all(_users_read(each, fleet) for each in clusters) else " · not asked: users and policies"
-        return sign(Mark.REPORTED), (words, TextRole.GOOD), (rest, TextRole.MUTED)
-    if not unchecked:
-        words = f" reading users, backups, network and metrics of {counted(len(unread), 'cluster')}"
-        return sign(Mark.PENDING), (words, TextRole.ACCENT)
-    if any(fleet.check(cluster).running for cluster in unchecked):
-        return sign(Mark.PENDING), (f" checking {counted(len(unchecked), 'cluster')}", TextRole.ACCENT)
-    words = f" {counted(len(unchecked), 'cluster')} of {len(clusters)} not checked; press c to compare keys"
-    return sign(Mark.UNPROVEN), (words, TextRole.MUTED)
+        return Verdict(Mark.REPORTED, "healthy", f"No problems found in {total}")
+    if fleet.loading:
+        return Verdict(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
+    unchecked = sum(not fleet.check(cluster).complete for cluster in clusters)
+    return Verdict(Mark.UNPROVEN, "not checked", f"Keys of {unchecked} of {total} were not checked; press c")
 
 
 def _users_read(cluster: Cluster, fleet: FleetState) -> bool:
@@ -158,10 +151,6 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
         return sign(mark), (f" {brief}", role(mark) if bad and mark is not Mark.UNREADABLE else TextRole.PLAIN)
 
     return TableColumn(heading=(head,), text=text, draw=draw, width=width, from_width=100 if sessions.many else 78)
-
-
-def _whose(problem: Problem) -> str:
-    return cluster_name(problem.cluster) if problem.cluster else problem.where or "AWS"
 
 
 def _hsms(cluster: Cluster) -> str:

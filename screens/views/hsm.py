@@ -9,8 +9,8 @@ from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of_hsm
-from hsmctl.screens.state.command import UiCommand, bindings
-from hsmctl.screens.state.command_list import CHECK, DESCRIBE, NET, REMOVE, REPLACE, SESSIONS, SINCE
+from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command_list import CHECK, DESCRIBE, HSM, NET, REMOVE, REPLACE, SESSIONS, SINCE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
@@ -23,11 +23,11 @@ from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_deta
 from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
 from hsmctl.screens.widgets.facts import hsm_facts, problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
 from textual import work
 from textual.app import ComposeResult
-from textual.containers import Container
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -91,8 +91,6 @@ class HsmScreen(ClusterBaseScreen):
     """The screen of one HSM."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
-    BINDINGS = bindings(_OWN)
-    HORIZONTAL_BREAKPOINTS = [(0, "-narrow"), (110, "-roomy")]  # noqa: RUF012 - Textual's
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, CHECK, NET, SESSIONS)
 
@@ -101,9 +99,9 @@ class HsmScreen(ClusterBaseScreen):
         self._history: HsmHistory | HsmctlError | None = None
         self._paths: Reachability | HsmctlError | None = None
         self._tail = AuditTail()
-        self.plots = Detail(id="plots")
+        self.plots = Detail()
         self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_ASKING)
-        super().__init__(session, cluster, (hsm_id,), self.entries)
+        super().__init__(session, cluster, self.entries)
 
     @property
     def hsm(self) -> Hsm | None:
@@ -114,6 +112,11 @@ class HsmScreen(ClusterBaseScreen):
     def selected_id(self) -> str:
         """The id of the HSM."""
         return self._hsm_id
+
+    @property
+    def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
+        """The cluster and the HSM."""
+        return (super().crumbs[0], (self._hsm_id, HSM))
 
     @property
     def location(self) -> Location:
@@ -128,8 +131,9 @@ class HsmScreen(ClusterBaseScreen):
     def body(self) -> ComposeResult:
         """Problems, plots, and the audit log beside or above the network."""
         yield self.verdict
-        yield self.plots
-        yield Container(self.entries, self.detail, id="below")
+        yield Panel("Metrics", self.plots, note="CloudWatch", id="plots")
+        self.list_panel.entitle("Audit log")
+        yield Split(self.list_panel, self.detail_panel, classes="-beside")
 
     def on_mount(self) -> None:
         """Read everything, and follow the audit log."""

@@ -6,7 +6,7 @@ process, continues at the same step.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import ClassVar
@@ -16,10 +16,10 @@ from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, HELP, LINE, NET, OPEN, OPERATION
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.recent_events import interrupted_operations, interruption_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, note_lines
 from hsmctl.screens.widgets.facts import error_details
@@ -34,8 +34,10 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.connection import Connection
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.state.rules.initialization import Initialization
+from hsmctl.status.unfinished import UnfinishedWorkFinder
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -233,7 +235,7 @@ class InitializationScreen(ClusterBaseScreen):
         self._seen: object = None
         """The cluster and changes at the time of the last reading."""
         self.steps: Table[StepView] = Table(self._columns(), lambda step: step.number, id="steps")
-        super().__init__(session, cluster, ("ceremony",), self.steps)
+        super().__init__(session, cluster, self.steps)
 
     @property
     def data_time(self) -> datetime | None:
@@ -275,17 +277,15 @@ class InitializationScreen(ClusterBaseScreen):
         known = dict(super().form_values(form) or {})
         return known | ({"count": ("1",)} if form.path == ("hsm", "add") else {})
 
-    def action_open(self) -> None:
+    async def action_open(self) -> None:
         """Open the form of the current step; show details for any other step."""
         step = self.steps.current
         if self._known is None or step is None or step.number != self._now:
             self.action_describe()
         elif self._known.status.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED):
             self.warn(f"wait for this step: {self._known.status.next}")
-        elif not self.session.arming.armed:
-            self.warn(f"changes are not allowed; type :arm, then enter opens :{step.command}")
         else:
-            self.action_form(step.command)
+            await self.action_run(step.command)
 
     def action_refresh(self) -> None:
         """Ask AWS again."""
@@ -323,7 +323,7 @@ class InitializationScreen(ClusterBaseScreen):
             status=connection.use(Initializations).standing(cluster),
             initialization=connection.initializations.load(name),
             transcript=connection.initializations.transcript(name),
-            interrupted=interrupted_operations(connection, name, self.session.fleet.runs),
+            interrupted=_interrupted_operations(connection, name, self.session.fleet.runs),
             at=connection.clock.now(),
         )
 
@@ -342,7 +342,7 @@ class InitializationScreen(ClusterBaseScreen):
             width,
         )
         lines += change_lines(self.session.fleet.runs, cluster)
-        lines += interruption_lines(self._known.interrupted, width)
+        lines += _interruption_lines(self._known.interrupted, width)
         return lines
 
     def _evidence(self, step: StepView, width: int) -> Iterator[Spans]:
@@ -364,10 +364,7 @@ class InitializationScreen(ClusterBaseScreen):
 
     def _next(self, step: StepView, status: InitializationStatus, width: int) -> list[Spans]:
         """How to do the step here, and with which shell command."""
-        armed = self.session.arming.armed
-        here = (
-            "press enter to open the form" if armed else f"type :arm to allow changes, then enter opens :{step.command}"
-        )
+        here = "press enter to open the form"
         kept = status.stage is not InitializationStep.CSR or step.command != "csr"
         command = status.next if kept else f"hsmctl cluster init csr {self._cluster.cluster_id}"
         return [*note_lines(("▸", TextRole.ACCENT), here, width), *note_lines(("or", TextRole.MUTED), command, width)]
@@ -399,3 +396,22 @@ class InitializationScreen(ClusterBaseScreen):
                 from_width=90,
             ),
         )
+
+
+def _interrupted_operations(
+    connection: Connection, cluster_id: str, runs: Sequence[RunningChange]
+) -> tuple[Operation, ...]:
+    """Return the cluster's operations that are neither finished nor running."""
+    running = {run.operation_id for run in runs if run.running}
+    return tuple(
+        each
+        for each in connection.use(UnfinishedWorkFinder).interrupted()
+        if each.target == cluster_id and each.operation_id not in running
+    )
+
+
+def _interruption_lines(operations: Sequence[Operation], width: int) -> Iterator[Spans]:
+    """Show interrupted operations and how to continue."""
+    for operation in operations:
+        says = f"{operation.plan.title} was interrupted; x shows it, :resume continues it"
+        yield from note_lines(sign(Mark.ATTENTION), says, width)

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import COPY, DESCRIBE, HELP, LINE, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.base_screen import BaseScreen, Description
@@ -17,7 +17,6 @@ from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -80,7 +79,6 @@ class IntegrationScreen(BaseScreen):
 
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *_FORMS)
-    BINDINGS = bindings(_FORMS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, APPLY, COPY, REFRESH, LINE, HELP)
 
     def __init__(self, session: ContextSession) -> None:
@@ -89,7 +87,7 @@ class IntegrationScreen(BaseScreen):
         self.integrations: Table[CheckedIntegration] = Table(
             COLUMNS, lambda each: (each.host, each.name), id="integrations", empty=_ASKING
         )
-        super().__init__(session, ("fleet", "integrations"), self.integrations)
+        super().__init__(session, self.integrations)
 
     @property
     def data_time(self) -> datetime | None:
@@ -101,11 +99,6 @@ class IntegrationScreen(BaseScreen):
         """The first fix for the selected integration, else its name."""
         found = self.integrations.current
         return next((each.fix for each in found.worst_first if each.fix), found.name) if found else None
-
-    def body(self) -> ComposeResult:
-        """The table and the details."""
-        yield self.table
-        yield self.detail
 
     def on_mount(self) -> None:
         """Check the integrations."""

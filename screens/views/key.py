@@ -9,7 +9,7 @@ from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
+from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, SYNC
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import ui_hint
@@ -148,7 +148,6 @@ class KeyScreen(ClusterBaseScreen):
     """The list of keys."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *KEYS)
-    BINDINGS = bindings(KEYS)
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, MARK, COPY, SYNC, FILTER, LINE, HELP)
 
@@ -158,7 +157,7 @@ class KeyScreen(ClusterBaseScreen):
         self._asking = False
         self._findings: Mapping[Identity, tuple[Violation, ...]] = {}
         self.keys_table: Table[Key] = Table(self._columns(), lambda key: key.identity, id="keys", empty=_READING)
-        super().__init__(session, cluster, ("keys",), self.keys_table)
+        super().__init__(session, cluster, self.keys_table)
 
     @property
     def data_time(self) -> datetime | None:

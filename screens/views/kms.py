@@ -13,12 +13,11 @@ from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.base_screen import BaseScreen, Description
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
+from hsmctl.screens.widgets.detail import fact_lines, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -157,6 +156,7 @@ class KmsScreen(BaseScreen):
     """Key stores and KMS keys. It is not about one cluster, because a key store can outlive its cluster."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *KMS_FORMS)
+    has_verdict = True
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, COPY, REFRESH, FILTER, LINE, HELP)
 
     def __init__(self, session: ContextSession) -> None:
@@ -164,9 +164,8 @@ class KmsScreen(BaseScreen):
         self._keys: KmsKeyList | None = None
         self._at: datetime | None = None
         self._error: HsmctlError | None = None
-        self.verdict = Detail(id="verdict")
         self.lines: Table[KmsLine] = Table(COLUMNS, lambda line: line.identity, id="kms")
-        super().__init__(session, ("fleet", "kms"), self.lines)
+        super().__init__(session, self.lines)
 
     @property
     def data_time(self) -> datetime | None:
@@ -177,10 +176,6 @@ class KmsScreen(BaseScreen):
     def selected_id(self) -> str | None:
         """The id of the selected key store, or the ARN of the key."""
         return self.lines.current.identity if self.lines.current else None
-
-    def body(self) -> ComposeResult:
-        """The summary, the table, and the details."""
-        yield from (self.verdict, self.lines, self.detail)
 
     def on_mount(self) -> None:
         """Ask KMS."""

@@ -13,7 +13,7 @@ from typing import ClassVar
 
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.state.background_threads import call, stream
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
+from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import CLEAR, FILTER, HELP, INJECT, LINE, PLAY, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
@@ -26,7 +26,6 @@ from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, role, sign
 from hsmctl.screens.widgets.table import Table
 from rich.cells import cell_len
 from textual import work
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -185,7 +184,6 @@ class LabScreen(BaseScreen):
     """The lab's HSMs and faults."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, INJECT, CLEAR, PLAY)
-    BINDINGS = bindings([INJECT, CLEAR, PLAY])
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, REFRESH, FILTER, LINE, HELP)
 
@@ -196,7 +194,7 @@ class LabScreen(BaseScreen):
         """Messages of the running scenario."""
         self._at: datetime | None = None
         self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes", empty=_ASKING)
-        super().__init__(session, ("fleet", "lab"), self.nodes)
+        super().__init__(session, self.nodes)
 
     @property
     def cluster(self) -> Cluster | None:
@@ -213,11 +211,6 @@ class LabScreen(BaseScreen):
     def data_time(self) -> datetime | None:
         """When the list was read."""
         return self._at
-
-    def body(self) -> ComposeResult:
-        """HSM processes and details."""
-        yield self.nodes
-        yield self.detail
 
     def on_mount(self) -> None:
         """Read the state of the lab."""

@@ -19,7 +19,6 @@ from hsmctl.screens.widgets.facts import Fact, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.base.errors import HsmctlError
@@ -112,7 +111,7 @@ class LogScreen(BaseScreen):
         self._error: HsmctlError | None = None
         self._at: datetime | None = None
         self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log", empty=_NONE)
-        super().__init__(session, ("fleet", "log"), self.records)
+        super().__init__(session, self.records)
 
     @property
     def selected_id(self) -> str | None:
@@ -124,11 +123,6 @@ class LogScreen(BaseScreen):
     def data_time(self) -> datetime | None:
         """When the list was read."""
         return self._at
-
-    def body(self) -> ComposeResult:
-        """Records and details."""
-        yield self.records
-        yield self.detail
 
     def on_mount(self) -> None:
         """Read the journal."""

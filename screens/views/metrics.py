@@ -19,7 +19,6 @@ from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.facts import Fact
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
@@ -83,7 +82,7 @@ class MetricsScreen(BaseScreen):
 
     def __init__(self, session: ContextSession) -> None:
         self.alerts: Table[AlertCondition] = Table(COLUMNS, lambda each: each.alert.name, id="alerts")
-        super().__init__(session, ("fleet", "metrics"), self.alerts)
+        super().__init__(session, self.alerts)
 
     @property
     def data_time(self) -> datetime | None:
@@ -94,11 +93,6 @@ class MetricsScreen(BaseScreen):
     def selected_id(self) -> str | None:
         """The name of the selected alert."""
         return self.alerts.current.alert.name if self.alerts.current else None
-
-    def body(self) -> ComposeResult:
-        """Alerts and details."""
-        yield self.alerts
-        yield self.detail
 
     def show(self) -> None:
         """Show the alerts, worst first."""

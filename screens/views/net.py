@@ -10,7 +10,7 @@ from textwrap import wrap
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import stream
-from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CLIENT, DESCRIBE, FILTER, FIX, HELP, LINE, NEXT_HSM, PROBE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
@@ -328,9 +328,16 @@ class NetScreen(ClusterBaseScreen):
     """The matrix of clients and HSMs."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, NEXT_HSM, PROBE, CLIENT, FIX)
-    BINDINGS = bindings([NEXT_HSM, PROBE, CLIENT, FIX])
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (NEXT_HSM, PROBE, FIX, DESCRIBE, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (
+        NEXT_HSM,
+        PROBE,
+        FIX._replace(label="copy fix"),
+        DESCRIBE,
+        FILTER,
+        LINE,
+        HELP,
+    )
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._asked: tuple[str, ...] = ()
@@ -345,7 +352,7 @@ class NetScreen(ClusterBaseScreen):
         self.matrix: Table[ClientPaths] = Table(
             (), lambda ways: (ways.client, ways.port, ways.family), id="net", empty=_ASKING
         )
-        super().__init__(session, cluster, ("net",), self.matrix)
+        super().__init__(session, cluster, self.matrix)
 
     @property
     def data_time(self) -> datetime | None:
@@ -391,7 +398,7 @@ class NetScreen(ClusterBaseScreen):
             self._hsm = hsms[(hsms.index(self.pair.hsm) + 1) % len(hsms)]
             self._fill()
 
-    def action_fix(self) -> None:
+    async def action_fix(self) -> None:
         """Copy the command that fixes the path. It is never run automatically."""
         command = fix_command(self.pair) if self.pair else ""
         if command:
@@ -412,7 +419,7 @@ class NetScreen(ClusterBaseScreen):
 
     def action_probe(self) -> None:
         """Try to reach the HSMs from every client host."""
-        if any(entry.host for entry in self.session.connection.context.clients):
+        if any(entry.remote for entry in self.session.connection.context.clients):
             self.probe()
         else:
             self.warn("this context has no client host to test from")
@@ -438,7 +445,7 @@ class NetScreen(ClusterBaseScreen):
     async def probe(self) -> None:
         """Probe in the background and show results as they arrive."""
         connection, cluster = self.session.connection, self.cluster
-        clients = [entry.name for entry in connection.context.clients if entry.host]
+        clients = [entry.name for entry in connection.context.clients if entry.remote]
         targets = probe_targets(cluster, (2223,))
         self._known = replace(self._known, answers={})
         self._probed_in, self._probed_at = self.session.epoch, connection.clock.now()

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, RESUME
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
@@ -20,11 +20,10 @@ from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.confirm_window import plan_lines as plan_lines
 from hsmctl.screens.widgets.detail import fact_lines, note_lines, side_by_side
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
 from textual import work
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
@@ -107,7 +106,7 @@ class OperationEntry:
         return self.journaled.steps[number - 1].state if self.journaled else StepState.PLANNED
 
 
-def state_lines(line: OperationEntry, *, armed: bool, width: int) -> Iterator[Spans]:
+def state_lines(line: OperationEntry, width: int) -> Iterator[Spans]:
     """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
     reason = line.journaled.reason if line.journaled else ""
     if line.elsewhere:
@@ -121,10 +120,9 @@ def state_lines(line: OperationEntry, *, armed: bool, width: int) -> Iterator[Sp
     elif reason:
         yield from note_lines(sign(line.mark), f"{line.state}: {reason}", width)
     if line.interrupted:
-        first: Span = ("   ", TextRole.PLAIN) if armed else ("   type :arm, then ", TextRole.ACCENT)
         words = " checks this and continues   ", TextRole.MUTED
         yield (
-            first,
+            ("   ", TextRole.PLAIN),
             (":resume", TextRole.ACCENT),
             words,
             (":abandon REASON", TextRole.ACCENT),
@@ -189,7 +187,6 @@ class OperationScreen(BaseScreen):
     """The list of operations."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
-    BINDINGS = bindings([RESUME, ABANDON])
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, RESUME, FILTER)
 
@@ -199,7 +196,7 @@ class OperationScreen(BaseScreen):
         self._error: HsmctlError | None = None
         self._at: datetime | None = None
         self.operations: Table[OperationEntry] = Table(self._columns(), lambda line: line.operation_id, id="operations")
-        super().__init__(session, ("fleet", "operation"), self.operations)
+        super().__init__(session, self.operations)
 
     @property
     def current(self) -> Operation | None:
@@ -216,11 +213,6 @@ class OperationScreen(BaseScreen):
     def data_time(self) -> datetime | None:
         """When the list was read."""
         return self._at
-
-    def body(self) -> ComposeResult:
-        """Operations and details."""
-        yield self.operations
-        yield self.detail
 
     def on_mount(self) -> None:
         """Read the journal."""
@@ -337,8 +329,8 @@ class OperationScreen(BaseScreen):
             return []
         wide = room.width >= _ROOMY
         width = room.width * 3 // 5 if wide else room.width
-        armed, now = self.session.arming.armed, self.session.connection.clock.now()
-        told = list(state_lines(line, armed=armed, width=width))
+        now = self.session.connection.clock.now()
+        told = list(state_lines(line, width))
         told += [*([()] if told else []), *step_lines(line, now), ()]
         said = list(log_lines(line))[-max(1, room.height - len(told)) :]
         if wide:

@@ -1,157 +1,221 @@
-"""The overview: a row for each cluster, and panels about all that the filter leaves."""
+"""The overview of a cluster: whether all is well, its HSMs by zone, its problems, and summaries of the other tabs."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import hsm_mark
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ATTENTION, FILTER, HSM, OPEN
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
-from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.state.short_names import cluster_name, zone_names
+from hsmctl.screens.state.cluster_problems import problems_of
+from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
+from hsmctl.screens.state.command import UiCommand, needs_initialization
+from hsmctl.screens.state.command_list import (
+    ADD,
+    CEREMONY,
+    CHECK,
+    EVIDENCE,
+    FIX,
+    FLEET,
+    HOLD,
+    OPEN,
+    RELEASE,
+    REMOVE,
+    REPLACE,
+)
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.views import recent_events
 from hsmctl.screens.views.base_screen import Description
-from hsmctl.screens.views.fleet_empty import ASKING, UNKNOWN, no_cluster_lines
-from hsmctl.screens.views.fleet_table import cluster_columns, topic_column, worst_first
-from hsmctl.screens.views.hsm_details import history_plots
-from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.overview_panels import Overview
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines
+from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.overview_panels import READING, CapacityPanel, backup_lines, client_lines
+from hsmctl.screens.views.problem_panel import ProblemPanel
+from hsmctl.screens.views.zone_cards import HsmTile, ZoneCards, figures_by_zone, show_series
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, sign
-from hsmctl.screens.widgets.legend import with_legend
-from hsmctl.screens.widgets.table import Table
-from textual import work
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, is_problem, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
+from textual import on, work
 from textual.app import ComposeResult
 from textual.geometry import Size
+from textual.widgets import Sparkline
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
-from hsmctl.status.rules.finding import StatusTopic
+from hsmctl.base.evidence import Ok
+from hsmctl.base.text_format import age
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.timeline import Timeline
 
 
-class OverviewScreen(OverallScreen):
-    """All clusters on one screen."""
+class OverviewScreen(ClusterBaseScreen):
+    """The first tab."""
 
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, HSM, ATTENTION, FILTER)
+    commands: ClassVar[tuple[UiCommand, ...]] = (
+        *ClusterBaseScreen.commands,
+        CHECK,
+        HOLD,
+        RELEASE,
+        ADD,
+        REMOVE,
+        REPLACE,
+        EVIDENCE,
+    )
 
-    def __init__(self, sessions: SessionGroup) -> None:
-        self.clusters: Table[Cluster] = Table(_columns(sessions), lambda it: it.cluster_id, id="overview", empty=ASKING)
-        self._plotted: tuple[Cluster, HsmHistory | HsmctlError] | None = None
-        self._panels: tuple[Sequence[Cluster], Size, list[Spans]] | None = None
-        """The panels and what they were made for, so that moving the cursor does not make them again."""
-        super().__init__(sessions, ("fleet", "overview"), self.clusters)
+    def __init__(self, session: ContextSession, cluster: Cluster) -> None:
+        self._problems_panel = ProblemPanel(session.connection.clock.now, of_several=False)
+        self._zones, self._capacity = ZoneCards(), CapacityPanel()
+        self._clients, self._backups, self._events = Detail(), Detail(), Detail()
+        self._sessions, self._sessions_head, self._sessions_axis = Sparkline(summary_function=max), Detail(), Detail()
+        self._timeline: Timeline | HsmctlError | None = None
+        super().__init__(session, cluster, self._problems_panel.table)
 
     @property
-    def cluster(self) -> Cluster | None:
-        """The selected cluster."""
-        return self.clusters.current
+    def problem(self) -> Problem | None:
+        """The selected problem."""
+        return self._problems_panel.table.current
 
     @property
-    def selected_id(self) -> str | None:
-        """The id of the selected cluster."""
-        return self.cluster.cluster_id if self.cluster else None
+    def selected_id(self) -> str:
+        """The HSM of the selected problem, or the cluster."""
+        return self.problem.hsms[0] if self.problem and self.problem.hsms else self.cluster.cluster_id
 
     @property
     def data_time(self) -> datetime | None:
         """When the figures were read."""
-        return self.fleet.status_read_at
+        return self.fleet.status_read_at or self.fleet.read_at
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        if needs_initialization(self):
+            return CEREMONY, FLEET
+        return (OPEN, FIX, CHECK, FLEET) if self.problem else (CHECK, ADD, FLEET)
+
+    @property
+    def _status(self) -> ClusterStatus | None:
+        return self.fleet.statuses.get(self.cluster.cluster_id)
 
     def body(self) -> ComposeResult:
-        """Clusters and panels."""
-        yield self.clusters
-        yield self.detail
+        """Verdict, zones, problems, summaries, events and sessions."""
+        yield from (self.verdict, self._zones, self._problems_panel)
+        with Area(id="summary", classes="row"):
+            yield Panel("Clients", self._clients, note="HSMs reached")
+            yield Panel("Backups", self._backups)
+            yield self._capacity
+        with Area(classes="row rest"):
+            yield Panel("Recent events (UTC)", self._events, id="events")
+            plot = self._sessions_head, self._sessions, self._sessions_axis
+            yield Panel("Sessions, all HSMs", *plot, note="CloudWatch", id="sessions")
+
+    def on_mount(self) -> None:
+        """Read the events as well."""
+        super().on_mount()
+        self.reload()
+
+    def on_resize(self) -> None:
+        """Choose between tiles and lines."""
+        self._show_zones()
 
     def show(self) -> None:
-        """Show the clusters, worst first."""
-        fleet = self.fleet
-        if fleet.answered:
-            self.clusters.set_empty_text(UNKNOWN if fleet.clusters is None else no_cluster_lines(self.session))
-            self.clusters.show(worst_first(fleet.clusters or (), fleet))
-        if self._plotted is None and not self.busy:
-            self.reload()
+        """Show the current data."""
+        cluster, status, now = self.cluster, self._status, self.session.connection.clock.now
+        self.verdict.draw(self._verdict)
+        self._problems_panel.show(self._problems())
+        if self.problem and self.focused is None:
+            self.set_focus(self.table)
+        self._show_zones()
+        self._clients.draw(partial(client_lines, status))
+        self._backups.draw(lambda room: backup_lines(status, now(), room))
+        self._capacity.show(cluster, status)
+        self._show_sessions()
+        self._events.draw(self._event_lines)
+
+    @work(group="events", exclusive=True)
+    async def _read_events(self) -> None:
+        read = partial(recent_events.read_recent_events, self.session.connection, self.cluster.cluster_id)
+        try:
+            self._timeline = await call(read, seconds=2 * recent_events.SECONDS)
+        except HsmctlError as error:
+            self._timeline = error
+        self._events.update()
 
     def reload(self) -> None:
-        """Read the metrics of the selected cluster."""
-        if self.cluster and self.cluster.hsms:
-            self._read_history(self.cluster)
+        """Read the events again."""
+        self._read_events()
 
     def action_refresh(self) -> None:
-        """Read everything again, and plot the selected cluster."""
+        """Read everything again."""
         super().action_refresh()
         self.reload()
 
-    @work(group="history", exclusive=True)
-    async def _read_history(self, cluster: Cluster) -> None:
-        connection, hsms = self.session.connection, [hsm.hsm_id for hsm in cluster.hsms]
-        try:
-            self._plotted = (
-                cluster,
-                await call(partial(read_history, connection, cluster, hsms, connection.clock.now() - USUAL_SPAN)),
-            )
-        except HsmctlError as error:
-            self._plotted = cluster, error
-        self._panels = None
-        self.detail.update()
+    def action_open(self) -> None:
+        """Open the evidence of the selected problem, or the HSMs."""
+        if self.problem:
+            self.open_problem(self.problem)
+        else:
+            self.action_go("cluster")
 
-    def _plots(self, room: Size) -> list[Spans]:
-        if self._plotted is None or room.height < 8:
-            return []
-        cluster, history = self._plotted
-        says = f"   {cluster_name(cluster)}, highest value of its HSMs"
-        return [(), ((" LAST HOUR", TextRole.STRONG), (says, TextRole.MUTED)), *history_plots(history, room - (0, 2))]
+    def action_evidence(self, name: str = "") -> None:
+        """Save the evidence in the Sync tab, which shows what goes into the file."""
+        self.hand_over("sync", EVIDENCE, name)
 
     def describe(self, width: int) -> Description | None:
-        """The facts of the selected cluster."""
-        return (cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width)) if self.cluster else None
+        """The selected problem in full, and the facts of the cluster."""
+        wrong = [*problem_lines((self.problem,), width), ()] if self.problem else []
+        return cluster_title(self.cluster), [*wrong, *fact_lines(cluster_facts(self.cluster), width)]
 
-    def action_open(self) -> None:
-        """Open the selected cluster."""
-        self.action_go("cluster")
+    @on(HsmTile.Clicked)
+    def _tile_clicked(self, event: HsmTile.Clicked) -> None:
+        self.action_go("hsm", event.hsm_id)
 
-    def _detail(self, room: Size) -> list[Spans]:
-        shown = self.clusters.rows.shown
-        if self._panels is None or self._panels[0] is not shown or self._panels[1] != room:
-            lines = Overview(shown, self.fleet, self.session.connection.clock.now()).lines(room) if shown else []
-            ids = {cluster.cluster_id for cluster in shown}
-            found = [each for each in self._sessions.problems if not each.cluster or each.cluster.cluster_id in ids]
-            more = [(), ((" ATTENTION", TextRole.STRONG),), *problem_lines(found[: room.height], room.width)]
-            lines += more if found and len(lines) + len(more) <= room.height else []
-            lines += self._plots(room - (0, len(lines) + 2))
-            self._panels = shown, room, with_legend(lines, room.width, room.height)
-        return self._panels[2]
+    def _show_zones(self) -> None:
+        size, found = self.app.size, len(problems_of(self.cluster, self.fleet))
+        tall = size.height >= 36
+        others = (22 if tall else 14) + (min(found, 6 if tall else 2) + 4 if found else 0)
+        self._zones.show(figures_by_zone(self.cluster, self.fleet), Size(size.width, max(4, size.height - others)))
 
+    def _verdict(self, room: Size) -> list[Spans]:
+        cluster = self.cluster
+        note = " · ".join(filter(None, (cluster.cluster_id, cluster.hsm_type, cluster.mode.replace("_", "-"))))
+        areas: list[Span] = [SPACE]
+        gap = "  " if self.has_class("-narrow") else "    "
+        for mark, name in area_marks(cluster, self.fleet):
+            its = role(mark) if mark and is_problem(mark) else TextRole.PLAIN if mark else TextRole.MUTED
+            areas += [sign(mark) if mark else ("–", TextRole.MUTED), (f" {name}{gap}", its)]
+        areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
+        return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note)[:2], tuple(areas)]
 
-def _columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:
-    of_fleet = {column.name: column for column in cluster_columns(sessions)}
-    zones: TableColumn[Cluster] = TableColumn(
-        heading=("ZONES",),
-        text=lambda cluster: " ".join(sorted({hsm.zone for hsm in cluster.hsms})),
-        draw=lambda cluster: _zone_spans(cluster, sessions.fleet),
-        width=13,
-        grows=True,
-    )
-    return (
-        *(of_fleet[name] for name in ("CLUSTER", "CONTEXT", "REGION", "HSMS") if name in of_fleet),
-        zones,
-        of_fleet["SYNC"],
-        topic_column(sessions, "BACKUP", StatusTopic.BACKUP, 8),
-        topic_column(sessions, "CERTIFICATE", StatusTopic.CERTIFICATE, 17)._replace(from_width=110),
-        *(of_fleet[name]._replace(from_width=150) for name in ("USERS", "KMS", "REACH")),
-        of_fleet["WHY"],
-    )
+    def _event_lines(self, room: Size) -> Sequence[Spans]:
+        return (
+            list(recent_events.event_lines(self._timeline, self.cluster.cluster_id, room))
+            if self._timeline
+            else READING
+        )
 
-
-def _zone_spans(cluster: Cluster, fleet: FleetState) -> Spans:
-    """Show each zone of a cluster with a symbol for each of its HSMs."""
-    spans: list[Span] = []
-    for zone, name in zone_names({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)}).items():
-        marks = sorted((hsm_mark(hsm, cluster, fleet) for hsm in cluster.hsms if hsm.zone == zone), key=rank)
-        spans += [(f"{'  ' if spans else ''}{name} {'' if marks else '–'}", TextRole.MUTED), *map(sign, marks)]
-    return tuple(spans)
+    def _show_sessions(self) -> None:
+        """Plot the sum of the minutes for which every HSM with values has one."""
+        facts = self._status.facts if self._status else None
+        series = facts.sessions.value.values() if facts and isinstance(facts.sessions, Ok) else ()
+        sums, seen = Counter[datetime](), Counter[datetime]()
+        for sample in (sample for of_hsm in series for sample in of_hsm):
+            sums[sample.at] += int(sample.value)
+            seen[sample.at] += 1
+        minutes = sorted(at for at in sums if seen[at] == max(seen.values()))
+        values = [sums[at] for at in minutes]
+        show_series(self._sessions, values)
+        if not (values and facts):
+            self._sessions_head.show([((" ? No values yet", TextRole.MUTED),)])
+            self._sessions_axis.show([])
+            return
+        latest = (f" {values[-1]:,}", TextRole.STRONG), (" now", TextRole.PLAIN)
+        peak, first = (
+            ((f"peak {max(values):,}", TextRole.MUTED),),
+            ((f" {age(facts.at, minutes[0])} ago", TextRole.MUTED),),
+        )
+        self._sessions_head.draw(lambda room: [apart(latest, peak, room.width)])
+        self._sessions_axis.draw(lambda room: [apart(first, (("now", TextRole.MUTED),), room.width)])

@@ -1,178 +1,134 @@
-"""The panels of the overview: HSMs by zone, keys, capacity, backups, certificates and open operations."""
+"""The overview's summaries of clients, backups and capacity."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from datetime import datetime, timedelta
 
-from hsmctl.screens.state.cluster_problems import finding_mark, hsm_mark
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.check_verdict import hsm_tiles
-from hsmctl.screens.widgets.column import merge_spans, share_room
-from hsmctl.screens.widgets.detail import in_columns
-from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
-from hsmctl.screens.widgets.plot import gauge
-from hsmctl.screens.widgets.tiles import tile_lines
+from hsmctl.screens.state.cluster_problems import finding_mark
+from hsmctl.screens.widgets.column import apart, fit_spans, wrap_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
 from textual.geometry import Size
+from textual.widgets import ProgressBar
 
 from hsmctl.aws.cluster import BackupState, Cluster
-from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted, shortened
-from hsmctl.status.rules.fact_findings import NEARLY
-from hsmctl.status.rules.facts import Facts
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.marks import REACHES, Mark, Tone
+from hsmctl.base.text_format import age, counted
 from hsmctl.status.rules.finding import StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.status import OLDEST_BACKUP
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
-from hsmctl.token.rules.hsm_limits import SESSIONS, limits
+from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
-_PANEL = 56
-"""Least width of a panel."""
-_LEAST, _MOST = 3, 8
-"""Number of rows that each panel shows even if the pane must scroll, and at most."""
+_DAYS = 10
+_ROOMY = 34
+"""Width from which a summary has room for long texts."""
+READING: list[Spans] = [(SPACE, sign(Mark.PENDING), (" reading", TextRole.MUTED))]
 
 
-class PanelRow(NamedTuple):
-    """A line of a panel. Rows are sorted by their symbol, then by `urgency`."""
-
-    mark: Mark
-    cluster: Cluster
-    says: str
-    part: float | None = None
-    """What the gauge shows, from 0 to 1."""
-    urgency: float = 0.0
+def _row(mark: Mark | None, name: str, value: str | Spans, width: int) -> Spans:
+    its = role(mark) if mark and mark.tone is not Tone.GOOD else TextRole.PLAIN
+    right = ((value, its),) if isinstance(value, str) else value
+    return apart((SPACE, sign(mark) if mark else SPACE, (f" {name}", TextRole.PLAIN)), right, width)
 
 
-@dataclass(frozen=True, slots=True)
-class Overview:
-    """Clusters, worst first, and what is known about them."""
-
-    clusters: Sequence[Cluster]
-    fleet: FleetState
-    now: datetime
-
-    def lines(self, room: Size) -> list[Spans]:
-        """Lay out the panels in as many columns as fit. A panel that is cut keeps its worst rows."""
-        across = max(1, min(3, room.width // _PANEL))
-        width = room.width // across
-        sources = {
-            "KEYS, from CloudWatch": self._keys, "SESSIONS, peak of 15 min": self._sessions, "CAPACITY": self._capacity,
-            "BACKUPS": self._backups, "CERTIFICATES": self._certificates, "OPEN OPERATIONS": self._operations,
-        }  # fmt: skip
-        panels = [(title, self._rows(source)) for title, source in sources.items()]
-        bands = [panels[start : start + across] for start in range(0, len(panels), across)]
-        lines = self._zones(Size(room.width, max(_MOST, room.height // 4)))
-        wanted = [min(_MOST, max(len(rows) for _, rows in band)) for band in bands]
-        heights = share_room([_LEAST] * len(bands), wanted, room.height - len(lines) - 2 * len(bands))
-        for band, height in zip(bands, heights, strict=True):
-            lines += [(), *in_columns([self._panel(*panel, Size(width, height)) for panel in band], width)]
-        return lines
-
-    def _zones(self, room: Size) -> list[Spans]:
-        """The HSMs of one cluster by name; of several, a symbol for each."""
-        count = counted(sum(len(cluster.hsms) for cluster in self.clusters), "HSM")
-        head = (
-            (" HSMS BY ZONE", TextRole.STRONG),
-            (f"   {count} in {counted(len(self.clusters), 'cluster')}", TextRole.MUTED),
-        )
-        if len(self.clusters) == 1:
-            return [head, *tile_lines(hsm_tiles(self.clusters[0], self.fleet), room)]
-        marks: dict[str, list[Mark]] = {}
-        for cluster in self.clusters:
-            for hsm in cluster.hsms:
-                marks.setdefault(hsm.zone, []).append(hsm_mark(hsm, cluster, self.fleet))
-        width = max(map(len, marks), default=0)
-        zones = ((f" {zone:<{width}} {len(its):>4} ", sorted(its, key=rank)) for zone, its in sorted(marks.items()))
-        return [head, *(tuple(merge_spans(((name, TextRole.MUTED), *map(sign, its)))) for name, its in zones)]
-
-    def _rows(self, source: Callable[[ClusterStatus, Facts], Iterable[PanelRow]]) -> list[PanelRow]:
-        rows: list[PanelRow] = []
-        for cluster in self.clusters:
-            status = self.fleet.statuses.get(cluster.cluster_id)
-            if status and status.facts:
-                rows += source(status, status.facts)
-            else:
-                rows.append(PanelRow(Mark.UNPROVEN, cluster, "not read yet"))
-        return sorted(rows, key=_order)
-
-    def _panel(self, title: str, rows: Sequence[PanelRow], room: Size) -> list[Spans]:
-        shown = rows[: room.height]
-        cut = f"   first {len(shown)} of {len(rows)}" if len(shown) < len(rows) else "" if rows else "   none"
-        lines: list[Spans] = [((f" {title}", TextRole.STRONG), (cut, TextRole.MUTED))]
-        names = [shortened(cluster_name(row.cluster), 16) + " " if len(self.clusters) > 1 else "" for row in shown]
-        margin = max(map(len, names), default=0)
-        width = max((len(row.says) for row in shown if row.part is not None), default=0) + 1
-        for name, row in zip(names, shown, strict=True):
-            bar = () if row.part is None else gauge(row.part, room.width - margin - width - 6, role(row.mark))
-            texts = (f" {name:<{margin}}", TextRole.STRONG), (row.says.ljust(width), TextRole.PLAIN)
-            lines.append(((" ", TextRole.PLAIN), sign(row.mark), *texts, *bar))
-        return lines
-
-    def _keys(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.coverage)
-        if isinstance(facts.coverage, Ok):
-            counts = facts.coverage.value.evidence.counts.get(KEY_METRIC, {})
-            fewer = {name for name, count in counts.items() if count < max(counts.values())}
-            yield from self._by_hsm(status.cluster, counts, limits(status.cluster.hsm_type).keys, fewer)
-
-    def _sessions(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.sessions)
-        if isinstance(facts.sessions, Ok):
-            peaks = {name: int(max(one.value for one in seen)) for name, seen in facts.sessions.value.items() if seen}
-            full = {name for name, peak in peaks.items() if 100 * peak >= NEARLY * SESSIONS}
-            yield from self._by_hsm(status.cluster, peaks, SESSIONS, full)
-
-    def _by_hsm(self, cluster: Cluster, counts: Mapping[str, int], most: int, odd: Collection[str]) -> list[PanelRow]:
-        """A row for each HSM; with several clusters, only for the worst of each."""
-        rows = []
-        for name in (hsm.hsm_id for hsm in cluster.active_hsms):
-            if name in counts:
-                mark, part = Mark.ATTENTION if name in odd else Mark.REPORTED, counts[name] / most
-                rows.append(PanelRow(mark, cluster, f"{name} {counts[name]:>6,}", part, part))
-            else:
-                rows.append(PanelRow(Mark.UNREADABLE, cluster, f"{name} no recent value"))
-        return rows if len(self.clusters) == 1 else sorted(rows, key=_order)[:1]
-
-    def _capacity(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
-        for each in status.findings:
-            if each.topic is StatusTopic.CAPACITY:
-                says = each.says if each.figure is None else "".join(each.says.partition(each.about)[:2])
-                yield PanelRow(finding_mark(each), status.cluster, says, each.figure, each.figure or 0)
-
-    def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        if found := status.on(StatusTopic.BACKUP):
-            part = (self.now - found.time) / OLDEST_BACKUP if found.time else None
-            says = f"newest {age(self.now, found.time):>6} old" if found.time else found.says
-            yield PanelRow(finding_mark(found), status.cluster, says, part, part or 0)
-        for each in facts.backups.value if isinstance(facts.backups, Ok) and len(self.clusters) == 1 else ():
-            if each.state is BackupState.READY:
-                yield PanelRow(Mark.REPORTED, status.cluster, f"{each.backup_id} {age(self.now, each.created):>6} old")
-
-    def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.expiries)
-        marks = {each.about: finding_mark(each) for each in status.problems if each.topic is StatusTopic.CERTIFICATE}
-        for each in facts.expiries.value if isinstance(facts.expiries, Ok) else ():
-            days = (each.expires - self.now).days
-            says = f"{each.expires:%Y-%m-%d} {'expired' if days < 0 else f'in {days:,} d':>11}  {each.what}"
-            yield PanelRow(marks.get(each.what, Mark.REPORTED), status.cluster, says, urgency=-days)
-
-    def _operations(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
-        for run in self.fleet.runs:
-            if run.running and run.plan.cluster_id == status.cluster.cluster_id:
-                yield PanelRow(Mark.PENDING, status.cluster, f"{run.done}/{len(run.plan.steps)} {run.plan.title}")
-        for each in status.problems:
-            if each.topic is StatusTopic.OPERATION:
-                yield PanelRow(finding_mark(each), status.cluster, each.says)
+def _words(mark: Mark | None, text: str, width: int) -> list[Spans]:
+    return list(wrap_spans((SPACE, *((sign(mark), SPACE) if mark else ()), (text, TextRole.MUTED)), width))
 
 
-def _order(row: PanelRow) -> tuple[int, float]:
-    return rank(row.mark), -row.urgency
-
-
-def _unknown(status: ClusterStatus, outcome: Outcome[Any] | None) -> Iterator[PanelRow]:
+def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
+    """Show how each client is connected and how many HSMs it reaches, worst first."""
+    if status is None or status.facts is None:
+        return READING
+    outcome = status.facts.reach
     if isinstance(outcome, Failed):
-        yield PanelRow(Mark.UNREADABLE, status.cluster, f"UNKNOWN: {outcome.error}")
+        return _words(Mark.UNREADABLE, str(outcome.error), room.width)
+    if outcome is None or not outcome.value.verdicts:
+        return _words(None, "No client to check. Press 5 to add one." if status.cluster.hsms else "No HSM", room.width)
+    reach, order = outcome.value, list(Mark)
+    names = sorted(reach.verdicts, key=lambda name: order.index(REACHES[reach.verdicts[name]]))
+    margin, lines = max(map(len, names)), []
+    for name in names if len(names) <= room.height else names[: room.height - 1]:
+        mark = REACHES[reach.verdicts[name]]
+        through = reach.links.get(name, "") if room.width >= _ROOMY else ""
+        left = SPACE, sign(mark), (f" {name:<{margin}}  ", TextRole.PLAIN), (through, TextRole.MUTED)
+        count = f"{reach.reached.get(name, 0)}/{reach.hsms}", TextRole.PLAIN if mark is Mark.REPORTED else role(mark)
+        lines.append(apart(left, (count,), room.width))
+    more = len(names) - len(lines)
+    return [*lines, *([((f"   and {more} more", TextRole.MUTED),)] if more else [])]
+
+
+def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> list[Spans]:
+    """Show the newest backup, how long backups are kept, and on which days one was made."""
+    if status is None or status.facts is None:
+        return READING
+    outcome, cluster = status.facts.backups, status.cluster
+    if not isinstance(outcome, Ok):
+        return _words(Mark.UNREADABLE, str(outcome.error) if outcome else "not read", room.width)
+    ready = [each for each in outcome.value if each.state is BackupState.READY and each.created]
+    newest = max((each.created for each in ready if each.created), default=None)
+    finding = status.on(StatusTopic.BACKUP)
+    days = {each.created.date() for each in ready if each.created}
+    last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_DAYS))]
+    gap = " " if room.width >= _ROOMY else ""
+    marks: list[Span] = [
+        (f"{gap}■", TextRole.GOOD) if day in days else (f"{gap}·", TextRole.MUTED) for day in last_days
+    ]
+    rows: list[tuple[Mark | None, str, str | Spans]] = [
+        (finding_mark(finding) if finding else None, "Latest", f"{age(now, newest)} ago" if newest else "none"),
+        (None, "Retention", counted(cluster.backup_retention_days, "day") if cluster.backup_retention_days else "?"),
+        (None, f"Last {_DAYS} days" if gap else f"{_DAYS} days", tuple(marks)),
+        (None, "Ready to restore", f"{len(ready):,}"),
+        (None, "Never expire", f"{sum(each.never_expires for each in ready):,}"),
+    ]
+    return [_row(*each, room.width) for each in rows]
+
+
+class Meter(Area):
+    """How much of one limit is used."""
+
+    def __init__(self, what: str) -> None:
+        self.what = what
+        self._label, self._figure = Detail(), Detail(classes="figure")
+        self._bar = ProgressBar(1.0, show_eta=False, show_percentage=False)
+        super().__init__(self._label, self._bar, self._figure, classes="meter")
+        self._label.show([((f" {what[:1].upper()}{what[1:]}", TextRole.PLAIN),)])
+
+    def show(self, part: float | None, most: int, mark: Mark) -> None:
+        """Show this part of the limit; None if it is not known."""
+        self._bar.update(progress=min(1.0, part or 0))
+        its = TextRole.PLAIN if mark.tone is Tone.GOOD else role(mark)
+
+        def figure(room: Size) -> list[Spans]:
+            if room.width < len(" 16,666 of 16,666 "):
+                return [(("    ?" if part is None else f"{part:>5.0%}", its),)]
+            used = "?" if part is None else f"{round(part * most):,}"
+            return [((f"{used:>7}", its), (f" of {most:,}", TextRole.MUTED))]
+
+        self._figure.draw(figure)
+
+
+class CapacityPanel(Panel):
+    """The limits of the cluster, and whether it survives the loss of a zone."""
+
+    def __init__(self) -> None:
+        self._meters, self._zones = [Meter(each) for each in ("keys", "sessions", "HSMs", "users")], Detail()
+        super().__init__("Capacity", *self._meters, self._zones)
+
+    def show(self, cluster: Cluster, status: ClusterStatus | None) -> None:
+        """Show the figures of the status."""
+        most = limits(cluster.hsm_type)
+        found = {each.about: each for each in (status.findings if status else ()) if each.topic is StatusTopic.CAPACITY}
+        for meter, limit in zip(self._meters, (most.keys, SESSIONS, HSMS, most.users), strict=True):
+            finding = found.get(meter.what)
+            part = len(cluster.hsms) / HSMS if meter.what == "HSMs" else finding.figure if finding else None
+            meter.show(part, limit, finding_mark(finding) if finding else Mark.REPORTED)
+        self._zones.draw(lambda room: [tuple(fit_spans(line, room.width)) for line in _zone_loss(cluster)])
+
+
+def _zone_loss(cluster: Cluster) -> Iterator[Spans]:
+    zones = [hsm.zone for hsm in cluster.active_hsms]
+    if zones:
+        left = len(zones) - max(map(zones.count, zones))
+        yield ((f" If an AZ fails, {counted(left, 'HSM')} {'remains' if left == 1 else 'remain'}", TextRole.MUTED),)

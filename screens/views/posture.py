@@ -88,7 +88,7 @@ class PostureScreen(ClusterBaseScreen):
         self.rules: Table[PostureResult] = Table(
             COLUMNS, lambda each: (each.rule.rule_id, each.scope), id="posture", empty=_ASKING
         )
-        super().__init__(session, cluster, ("posture",), self.rules)
+        super().__init__(session, cluster, self.rules)
 
     @property
     def data_time(self) -> datetime | None:

@@ -1,107 +1,61 @@
-"""Recent events and interrupted operations of a cluster, for other screens."""
+"""The events of a cluster's last day, for the overview."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator
 from datetime import timedelta
 
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.column import apart, fit_spans
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import shortened
-from hsmctl.change.rules.operation import Operation
 from hsmctl.connection import Connection
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
-from hsmctl.status.unfinished import UnfinishedWorkFinder
 
 BACK = timedelta(days=1)
 SECONDS = 20.0
 """Time limit for the sources, in seconds."""
-SHOWN = 5
-"""Number of events shown; the timeline has all."""
+_SOURCES = {EventSource.NETWORK: "CloudTrail", EventSource.CLOUDTRAIL: "CloudTrail", EventSource.JOURNAL: "hsmctl"}
+_WHO = 12
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecentEvents:
-    """What was found."""
-
-    interrupted: tuple[Operation, ...]
-    timeline: Timeline | HsmctlError
-
-
-def read_recent_events(connection: Connection, cluster_id: str, runs: Sequence[RunningChange]) -> RecentEvents:
-    """Read both, on a thread.
+def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
+    """Read them, on a thread.
 
     Raises:
-        HsmctlError: the journal cannot be read.
+        HsmctlError: the cluster cannot be read.
     """
     now = connection.clock.now()
-    unfinished = interrupted_operations(connection, cluster_id, runs)
-    try:
-        timeline = connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
-    except HsmctlError as error:
-        return RecentEvents(interrupted=unfinished, timeline=error)
-    return RecentEvents(interrupted=unfinished, timeline=timeline)
-
-
-def interrupted_operations(
-    connection: Connection, cluster_id: str, runs: Sequence[RunningChange]
-) -> tuple[Operation, ...]:
-    """Return the cluster's operations that are neither finished nor running."""
-    running = {run.operation_id for run in runs if run.running}
-    return tuple(
-        each
-        for each in connection.use(UnfinishedWorkFinder).interrupted()
-        if each.target == cluster_id and each.operation_id not in running
-    )
-
-
-def interruption_lines(operations: Sequence[Operation], width: int) -> Iterator[Spans]:
-    """Show interrupted operations and how to continue."""
-    for operation in operations:
-        says = f"{operation.plan.title} was interrupted; x shows it, :resume continues it"
-        yield from note_lines(sign(Mark.ATTENTION), says, width)
+    return connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
 
 
 def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -> Iterator[Spans]:
-    """Show the newest events, and the sources that could not be read."""
+    """Show the sources that could not be read, then the newest changes and alarms."""
     if isinstance(timeline, HsmctlError):
-        yield from note_lines(sign(Mark.UNREADABLE), f"recent events are UNKNOWN: {timeline}", room.width)
+        yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {timeline}", TextRole.PLAIN)
         return
-    kept = [each for each in timeline.happenings if _matters(each)]
-    shown = list(reversed(kept[-max(SHOWN, room.height // 3) :]))
-    if shown:
-        yield (" EVENTS of the last 24 h", TextRole.STRONG), ("   t shows all", TextRole.MUTED)
-    who = max((len(_who(each)) for each in shown), default=0)
-    for each in shown:
-        mark = Mark.BAD if each.failed else Mark.ATTENTION if each.weight is Importance.ALARM else Mark.REPORTED
-        about = [name for name in each.on if name != cluster_id and name not in each.says]
-        yield (
-            (" ", TextRole.PLAIN),
-            sign(mark),
-            (f" {each.at:%m-%d %H:%M}  {_who(each):<{who}}  ", TextRole.MUTED),
-            (each.says.replace(cluster_id, "this cluster"), TextRole.PLAIN),
-            ("".join(f"  {shortened(name, 20)}" for name in about[:2]), TextRole.MUTED),
-        )
-    for source in timeline.unread:
-        why = source.error or source.remark
-        yield from note_lines(
-            sign(Mark.UNREADABLE), f"events UNKNOWN: {source.source} ({source.name}): {why}", room.width
-        )
+    if unread := dict.fromkeys(_source(each.source) for each in timeline.unread):
+        yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(unread)}; 8 shows why", TextRole.PLAIN)
+    shown = [each for each in timeline.happenings if each.weight in (Importance.ALARM, Importance.CHANGE)]
+    if not shown and not unread:
+        yield ((" Nothing changed in the last 24 hours", TextRole.MUTED),)
+    for each in reversed(shown[-max(1, room.height) :]):
+        left = (f" {each.at:%H:%M} ", TextRole.MUTED), _sign(each), (f" {_what(each, cluster_id)}", TextRole.PLAIN)
+        who = fit_spans(((each.who.rpartition("/")[2], TextRole.PLAIN),), _WHO)
+        yield apart(left, (*who, (f" {_source(each.source):<10}", TextRole.MUTED)), room.width)
 
 
-def _who(event: TimelineEvent) -> str:
-    return event.who.rpartition("/")[2]
+def _source(source: EventSource) -> str:
+    return _SOURCES.get(source, source)
 
 
-def _matters(event: TimelineEvent) -> bool:
-    """Return whether to show the event here: from audit logs only alarms, from other sources all changes."""
-    return event.weight is Importance.ALARM or (
-        event.weight is Importance.CHANGE and event.source is not EventSource.AUDIT
-    )
+def _sign(event: TimelineEvent) -> tuple[str, TextRole]:
+    return sign(Mark.BAD) if event.failed else sign(Mark.ATTENTION) if event.weight is Importance.ALARM else SPACE
+
+
+def _what(event: TimelineEvent, cluster_id: str) -> str:
+    about = [name for name in event.on if name != cluster_id and name not in event.says]
+    return event.says.replace(cluster_id, "this cluster") + (f"  {about[0]}" if len(about) == 1 else "")

@@ -102,7 +102,7 @@ class RecoveryScreen(ClusterBaseScreen):
         self.rows: Table[RecoveryRow] = Table(
             COLUMNS, lambda row: (row.about, row.finding.topic), id="recovery", empty=(waiting,)
         )
-        super().__init__(session, cluster, ("recovery",), self.rows)
+        super().__init__(session, cluster, self.rows)
 
     @property
     def data_time(self) -> datetime | None:

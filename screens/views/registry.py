@@ -9,7 +9,6 @@ from typing import Any
 from hsmctl.screens.state.command import UiCommand
 
 _SCREENS = {
-    "fleet": "fleet.FleetScreen",
     "cluster": "cluster.ClusterScreen",
     "sync": "sync.SyncScreen",
     "key": "key.KeyScreen",
@@ -28,7 +27,9 @@ _SCREENS = {
     "log": "log.LogScreen",
     "hsm": "hsm.HsmScreen",
     "attention": "attention.AttentionScreen",
+    "backups": "backups.BackupsScreen",
     "overview": "overview.OverviewScreen",
+    "fleet": "fleet.FleetScreen",
 }
 """Module and class. A command that several screens have leads to the first of them."""
 _COVERAGE = "sync_coverage.CoverageScreen"

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, ClassVar
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys, CheckSummary
 from hsmctl.screens.state.cluster_problems import replica_mark
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
+from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, HELP, HOLD, KEY, LINE, RELEASE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import cluster_name, zone_names
@@ -343,7 +343,6 @@ class SyncScreen(ClusterBaseScreen):
     """The sync matrix."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
-    BINDINGS = bindings(_OWN)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (ALL_KEYS, CHECK, EVIDENCE, KEY, FILTER, LINE, HELP)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
@@ -351,7 +350,7 @@ class SyncScreen(ClusterBaseScreen):
         self._searching = False
         self._shown: SyncCheck | None = None
         self.matrix: Table[Line] = Table((), row_identity, id="matrix")
-        super().__init__(session, cluster, ("sync",), self.matrix)
+        super().__init__(session, cluster, self.matrix)
 
     @property
     def check(self) -> SyncCheck:

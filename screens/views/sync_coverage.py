@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import ClassVar
 
-from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CHECK, COPY, DESCRIBE, FILTER, HELP, HOLD, LINE, RELEASE, USER
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import ui_hint
@@ -45,14 +45,13 @@ class CoverageScreen(ClusterBaseScreen):
     """The findings of the last check."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
-    BINDINGS = bindings(_OWN)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (CHECK, DESCRIBE, USER, COPY, FILTER, LINE, HELP)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self.findings: Table[CoverageFinding] = Table(
             _COLUMNS, lambda finding: (finding.kind, finding.name, finding.says), id="findings"
         )
-        super().__init__(session, cluster, ("sync",), self.findings)
+        super().__init__(session, cluster, self.findings)
 
     @property
     def check(self) -> SyncCheck:

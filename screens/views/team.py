@@ -17,7 +17,6 @@ from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
-from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -51,7 +50,7 @@ class TeamScreen(BaseScreen):
         self._error: HsmctlError | None = None
         self._at: datetime | None = None
         self.locks: Table[TeamLock] = Table(self._columns(), lambda lock: lock.target, id="locks", empty=_READING)
-        super().__init__(session, ("fleet", "team"), self.locks)
+        super().__init__(session, self.locks)
 
     @property
     def data_time(self) -> datetime | None:
@@ -62,11 +61,6 @@ class TeamScreen(BaseScreen):
     def selected_id(self) -> str | None:
         """The target of the selected lock."""
         return self.locks.current.target if self.locks.current else None
-
-    def body(self) -> ComposeResult:
-        """Locks and details."""
-        yield self.locks
-        yield self.detail
 
     def on_mount(self) -> None:
         """Read the shared state."""

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import UiCommand, bindings
+from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ALARMS, DESCRIBE, FILTER, HELP, LINE, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import listed
@@ -167,7 +167,6 @@ class TimelineScreen(ClusterBaseScreen):
     """The timeline of one cluster."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
-    BINDINGS = bindings(_OWN)
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, SESSIONS, ALARMS, FILTER, LINE, HELP)
 
@@ -181,7 +180,7 @@ class TimelineScreen(ClusterBaseScreen):
         self._opened: frozenset[Hashable] = frozenset()
         """The groups that are open."""
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline", empty=_ASKING)
-        super().__init__(session, cluster, ("timeline",), self.events)
+        super().__init__(session, cluster, self.events)
 
     @property
     def data_time(self) -> datetime | None:

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     """Return the command with this name, also in the plural, or the only one that begins with it."""
-    exact = next((command for command in commands if command.name in (name, name.removesuffix("s"))), None)
+    spellings = (name, name.removesuffix("s"))
+    exact = next((each for word in spellings for each in commands if word in (each.name, *each.aliases)), None)
     beginning = [command for command in commands if name and command.name.startswith(name)]
     return exact or (beginning[0] if len(beginning) == 1 else None)
 
@@ -32,8 +33,8 @@ def reachable_commands(own: Sequence[UiCommand], screen: BaseScreen) -> tuple[Ui
 
 
 def screen_of(name: str) -> str:
-    """Return the name of the screen that has this command; the fleet only if no other has it."""
-    return next((noun for noun, command in commands_by_screen() if command.name == name and noun != "fleet"), "fleet")
+    """Return the name of the screen that has this command; the first, if several have."""
+    return next(noun for noun, command in commands_by_screen() if command.name == name)
 
 
 def read_line(line: str, own: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand | None, str]:
@@ -45,7 +46,7 @@ def read_line(line: str, own: Sequence[UiCommand], screen: BaseScreen) -> tuple[
         if spelling and f"{line} ".startswith(f"{spelling} "):
             return command, line.removeprefix(spelling).strip()
     name, _, arguments = line.partition(" ")
-    exact = next((command for command in commands if command.name == name), None)
+    exact = next((command for command in commands if name in (command.name, *command.aliases)), None)
     usable = [command for command in own if command.runs(screen)]
     return exact or find_command(name, usable) or find_command(name, commands), arguments.strip()
 
@@ -55,7 +56,7 @@ def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
     if command.runs(screen):
         return ""
     if command.available(screen):
-        return "the context is read-only" if screen.session.connection.context.read_only else "type :arm first"
+        return "the context is read-only"
     if command.available is in_lab:
         return "only in the lab"
     if command.available is has_client_host:

@@ -177,7 +177,7 @@ class UserScreen(ClusterBaseScreen):
         self._bundle: ApprovalBundle | None = None
         """What that file asks approval for."""
         self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users", empty=_ASKING)
-        super().__init__(session, cluster, ("users",), self.users)
+        super().__init__(session, cluster, self.users)
 
     @property
     def data_time(self) -> datetime | None:

@@ -17,15 +17,24 @@ from textual.binding import Binding, BindingType
 from textual.containers import Vertical
 from textual.content import Content
 from textual.events import Key
+from textual.widgets import Input
 
 from hsmctl.base.text_format import printable
 
-_LEFT_OUT = ("actions", "line", "detail_down", "detail_up")
-_OF_THE_ROW = ("open", "describe", "copy", "shell")
+_LEFT_OUT = ("actions", "line", "detail_down", "detail_up", "filter", "more")
+_OF_THE_ROW = ("open", "fix", "describe", "copy", "shell")
+
+
+def menu_of(offers: Sequence[Offer]) -> list[Offer]:
+    """Order the actions: the screen's own, those on the row, the screens, then the rest."""
+    listed = [offer for offer in offers if offer.command.name not in _LEFT_OUT]
+    return sorted(
+        listed, key=lambda it: (it.command in COMMON, it.command.name not in _OF_THE_ROW, not it.command.noun)
+    )
 
 
 def _name(offer: Offer) -> Spans:
-    return ((f":{offer.command.name}", TextRole.MUTED if offer.why_not else TextRole.STRONG),)
+    return ((offer.command.title, TextRole.MUTED if offer.why_not else TextRole.STRONG),)
 
 
 def _effect(offer: Offer) -> Spans:
@@ -35,54 +44,74 @@ def _effect(offer: Offer) -> Spans:
 
 
 _COLUMNS: tuple[TableColumn[Offer], ...] = (
-    TableColumn(heading=(), text=lambda offer: " ".join(offer.keys), role=TextRole.ACCENT, width=5),
-    TableColumn(heading=(), text=lambda offer: offer.command.name, draw=_name, width=10, grows=True),
-    TableColumn(heading=(), text=lambda offer: offer.command.help, draw=_effect, width=20, grows=True),
+    TableColumn(heading=(), text=lambda offer: " ".join(offer.keys), role=TextRole.KEY, width=5),
+    TableColumn(heading=(), text=lambda offer: offer.command.title, draw=_name, width=10, grows=True),
+    TableColumn(heading=(), text=lambda offer: offer.command.help, draw=_effect, width=20, fills=True),
+    TableColumn(
+        heading=(), text=lambda offer: f":{offer.command.name}", role=TextRole.MUTED, width=8, grows=True, from_width=90
+    ),
 )
 
 
 class ActionsWindow(ReadingWindow):
-    """The menu. Enter, a click or a command's own key runs it."""
+    """The menu. Enter, a click or a command's own key runs it; `/` filters."""
 
     AUTO_FOCUS = "Table"
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q", "dismiss(None)", "close", show=False),
         Binding("enter", "choose", "run the command", show=False),
+        Binding("slash", "filter", "filter the commands", show=False),
+        Binding("up", "move(-1)", "one row up", show=False),
+        Binding("down", "move(1)", "one row down", show=False),
     ]
 
-    def __init__(self, subject: str, offers: Sequence[Offer], run: Callable[[UiCommand], object]) -> None:
+    def __init__(self, title: str, offers: Sequence[Offer], run: Callable[[UiCommand], object]) -> None:
         """`run` is called with the chosen command when the menu is closed."""
         super().__init__()
-        self._subject, self._offers, self._run = subject, offers, run
+        self._heading, self._offers, self._run = title, offers, run
         self._menu: Table[Offer] = Table(_COLUMNS, lambda offer: offer.command.name, id="actions")
+        self._filter = Input(placeholder="filter", compact=True)
+        self._filter.display = False
 
     def compose(self) -> ComposeResult:
-        """The list."""
+        """The filter and the list."""
         with Vertical() as window:
-            window.border_title = Content(f"actions · {printable(self._subject)}")
-            window.border_subtitle = "enter runs · esc closes"
+            window.border_title = Content(printable(self._heading))
+            window.border_subtitle = "enter runs · / filters · esc closes"
+            yield self._filter
             yield self._menu
 
     def on_mount(self) -> None:
-        """List the actions on the row first, with `:arm` if some need it, then the screens, then the rest."""
-        locked = any(offer.command.changes and offer.why_not for offer in self._offers)
-        first = (*_OF_THE_ROW, *(("arm",) if locked else ()))
-        listed = [offer for offer in self._offers if offer.command.name not in _LEFT_OUT]
-        listed.sort(key=lambda it: (it.command.name not in first, it.command in COMMON, not it.command.noun))
-        self._menu.show(listed)
+        """List the commands."""
+        self._menu.show(self._offers)
 
+    @on(Input.Submitted)
     @on(Table.Clicked)
     def action_choose(self) -> None:
         """Run the selected command."""
         self._choose(self._menu.current)
 
+    def action_filter(self) -> None:
+        """Show the filter, and type into it."""
+        self._filter.display = True
+        self.set_focus(self._filter)
+
+    def action_move(self, by: int) -> None:
+        """Move the cursor while the filter has the focus."""
+        self._menu.action_move(by)
+
+    @on(Input.Changed)
+    def _filtered(self, event: Input.Changed) -> None:
+        self._menu.filter_rows(event.value)
+
     def on_key(self, event: Key) -> None:
         """Run the command that has this key."""
-        self._choose(next((offer for offer in self._offers if keycaps(event.key)[0] in offer.keys), None))
+        if not self._filter.display:
+            self._choose(next((offer for offer in self._offers if keycaps(event.key)[0] in offer.keys), None))
 
     def _choose(self, offer: Offer | None) -> None:
         if offer and offer.why_not:
-            self.notify(f"{offer.command.name}: {offer.why_not}", severity="warning", markup=False)
+            self.notify(f"{offer.command.title}: {offer.why_not}", severity="warning", markup=False)
         elif offer and self.is_active:
             self.dismiss(None)
             self._run(offer.command)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from textwrap import wrap
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
+from hsmctl.screens.widgets.glyph import FILLED, Span, Spans, TextRole
 from rich.cells import cell_len, set_cell_size
 
 from hsmctl.base.text_format import printable, shortened
@@ -36,6 +36,8 @@ class TableColumn(NamedTuple, Generic[Item]):
     """Draws an item with several styles."""
     grows: bool = False
     """Whether the column becomes wider if its content needs it and there is room."""
+    fills: bool = False
+    """Whether the column takes all the room that the others leave."""
     align_right: bool = False
     """Whether the text is aligned to the right, as numbers are."""
     from_width: int = 0
@@ -76,6 +78,12 @@ def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span
         yield " " * spare, TextRole.PLAIN
 
 
+def apart(left: Spans, right: Spans, width: int) -> Spans:
+    """Put spans at both ends of a line; the left ones are cut if there is no room."""
+    room = width - sum(cell_len(text) for text, _ in right)
+    return (*fit_spans(left, max(1, room - 1)), (" ", TextRole.PLAIN), *right) if right else left
+
+
 def wrap_spans(spans: Spans, width: int) -> Iterator[Spans]:
     """Wrap spans to this width; continuation lines are indented below the last span."""
     *lead, (says, role) = spans or (("", TextRole.PLAIN),)
@@ -90,7 +98,7 @@ def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
     """Join spaces to the text before them: the terminal draws a line of few pieces faster."""
     whole, its = "", TextRole.PLAIN
     for text, role in spans:
-        if role is its or (its is not TextRole.LOUD and text.isspace()):
+        if role is its or (text.isspace() and FILLED.isdisjoint((its, role))):
             whole += text
         else:
             if whole:
@@ -152,6 +160,8 @@ def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: 
     wanted = [_needed(column, sample) if column.grows else column.width for column in columns]
     gap = _WIDE if sum(wanted) + _WIDE * (len(columns) - 1) <= room else _TIGHT
     widths = share_room(least, wanted, room - gap * (len(columns) - 1))
+    spare = max(0, room - 1 - gap * (len(columns) - 1) - sum(widths))
+    widths = [width + spare * column.fills for column, width in zip(columns, widths, strict=True)]
     return ColumnLayout(tuple(zip(columns, widths, strict=True)), gap)
 
 

@@ -30,9 +30,8 @@ class Detail(Widget):
     A new layout is requested only if the height follows the text and the number of lines has changed.
     """
 
-    def __init__(self, *, id: str, blank: bool = False) -> None:
-        """`blank` means that there is nothing to show yet."""
-        super().__init__(id=id, classes="-blank" if blank else "")
+    def __init__(self, *children: Widget, id: str | None = None, classes: str = "") -> None:
+        super().__init__(*children, id=id, classes=classes)
         self._lines: Callable[[Size], Iterable[Spans]] = lambda _: ()
         self._given = 0
         """Number of lines at the last layout."""
@@ -57,8 +56,11 @@ class Detail(Widget):
         else:
             made = self._visible(self.size)
             self._shown = self.size, made
-            self._rule(made)
             self._redraw(shown[1], made)
+
+    def show(self, lines: Sequence[Spans]) -> None:
+        """Show lines that do not depend on the size."""
+        self.draw(lambda _: lines)
 
     def scroll_lines(self, by: int) -> None:
         """Scroll, as far as there are hidden lines."""
@@ -110,13 +112,7 @@ class Detail(Widget):
         """Return the lines for this size, cached."""
         if self._shown is None or self._shown[0] != size:
             self._shown = size, self._visible(size)
-            self._rule(self._shown[1])
         return self._shown[1]
-
-    def _rule(self, made: Sequence[Spans]) -> None:
-        """Hide the border while the pane is empty. The class is set after the current drawing."""
-        if self.has_class("-blank") is bool(made):
-            self.call_later(self.set_class, not made, "-blank")
 
     def render_line(self, y: int) -> Strip:
         """Draw one line. Textual's own method makes all lines for each; it is used only while text is selected."""
@@ -147,6 +143,11 @@ def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
         ((" ", TextRole.PLAIN), sign, (f" {first}", TextRole.PLAIN)),
         *(((f"   {line}", TextRole.PLAIN),) for line in more),
     ]
+
+
+def heading(text: str, note: str = "") -> Spans:
+    """Show the heading of a section in a panel."""
+    return (f" {text}", TextRole.HEADING), (f"   {note}" if note else "", TextRole.MUTED)
 
 
 def side_by_side(left: Iterable[Spans], right: Iterable[Spans], width: int) -> list[Spans]:

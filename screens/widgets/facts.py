@@ -73,6 +73,8 @@ def problem_lines(found: Iterable[Problem], width: int) -> list[Spans]:
     lines: list[Spans] = []
     for problem in found:
         lines += note_lines(sign(problem.mark), problem.text, width)
+        if problem.details and problem.details.effect:
+            lines += wrap_spans((("   ", TextRole.PLAIN), (problem.details.effect, TextRole.MUTED)), width - 1)
         lines += wrap_spans((("   next  ", TextRole.MUTED), (problem.next_step, TextRole.ACCENT)), width - 1)
     return lines
 

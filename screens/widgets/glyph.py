@@ -24,12 +24,23 @@ class TextRole(StrEnum):
 
     PLAIN = "role--plain"
     STRONG = "role--strong"
+    HEADING = "role--heading"
     MUTED = "role--muted"
+    LINE = "role--line"
+    PLOT = "role--plot"
     ACCENT = "role--accent"
+    """What can be typed."""
+    KEY = "role--key"
+    KEYCAP = "role--keycap"
     GOOD = "role--good"
     WARN = "role--warn"
     BAD = "role--bad"
     LOUD = "role--loud"
+    """A failure, in reverse video like the chips."""
+    GOOD_CHIP = "role--good-chip"
+    WARN_CHIP = "role--warn-chip"
+    ACCENT_CHIP = "role--accent-chip"
+    PRIMARY_CHIP = "role--primary-chip"
 
 
 ROLES = frozenset(map(str, TextRole))
@@ -38,7 +49,9 @@ ROLES = frozenset(map(str, TextRole))
 Span = tuple[str, TextRole]
 """A piece of text and its role."""
 Spans = tuple[Span, ...]
-
+SPACE: Span = (" ", TextRole.PLAIN)
+FILLED = frozenset({TextRole.KEYCAP, TextRole.LOUD, *(each for each in TextRole if each.endswith("chip"))})
+"""The roles that have a background of their own."""
 
 _ROLES = {
     Tone.GOOD: TextRole.GOOD,
@@ -47,6 +60,7 @@ _ROLES = {
     Tone.BUSY: TextRole.ACCENT,
     Tone.MUTED: TextRole.MUTED,
 }
+_CHIPS = {Tone.GOOD: TextRole.GOOD_CHIP, Tone.WARN: TextRole.WARN_CHIP, Tone.BAD: TextRole.LOUD}
 _RANKS = {mark: rank for rank, mark in enumerate(Mark)}
 
 
@@ -58,6 +72,16 @@ def role(mark: Mark) -> TextRole:
 def sign(mark: Mark) -> Span:
     """Return the symbol with its role; that of a failure is in reverse video."""
     return mark.glyph, TextRole.LOUD if mark.tone is Tone.BAD else role(mark)
+
+
+def chip(mark: Mark, word: str) -> Span:
+    """Return a verdict in a word, in reverse video."""
+    return f" {mark.glyph} {word.upper()} ", _CHIPS.get(mark.tone, TextRole.PRIMARY_CHIP)
+
+
+def keycap(key: str, does: str) -> Spans:
+    """Return a key and what it does."""
+    return (f" {key} ", TextRole.KEYCAP), (f" {does}   ", TextRole.PLAIN)
 
 
 def rank(mark: Mark) -> int:
@@ -86,8 +110,9 @@ def needed_filters(filters: Sequence[LineFilter]) -> Sequence[LineFilter]:
 
 
 _OTHER = {
-    **dict(zip("▁▂▃▄▅▆▇█×°", "_.-:=+*#x ", strict=True)),
+    **dict(zip("▁▂▃▄▅▆▇█°■○►▼╸╺", "_.-:=+*# #o>v  ", strict=True)),
     **dict.fromkeys("╭╮╰╯┤", "+"),
+    **dict.fromkeys("▀▐▌▗▖▝▘", " "),
     "▸": ">",
     "▾": "v",
     "•": "*",

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
+from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ATTENTION
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.command_list import ARM, ATTENTION, DISARM, FLEET, OPERATION, PAUSE, REFRESH
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.widgets.glyph import Span, TextRole, content, is_problem, role
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, content, role, sign
 from rich.cells import cell_len
 from textual import events
 from textual.content import Content
@@ -17,102 +17,113 @@ from textual.message import Message
 from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.text_format import counted, shortened
+from hsmctl.base.text_format import age, counted, shortened
+
+if TYPE_CHECKING:
+    from hsmctl.screens.views.base_screen import BaseScreen
 
 _SHORTEST = 7
 """Least width of a name in the path."""
+_ROOMY = 100
+"""Width from which region and account are shown."""
+
+
+class Part(NamedTuple):
+    """A part of the header, and the command that a click on it runs."""
+
+    spans: Spans
+    command: UiCommand | None = None
 
 
 class Header(Widget):
-    """The path on the left; findings, context, account, region, protection, activity and age on the right."""
+    """Context, region and cluster on the left; problems, operations, mode and the age of the data on the right."""
 
-    class PathClicked(Message):
-        """A name of the path was clicked."""
+    def __init__(self) -> None:
+        super().__init__()
+        self._shown: tuple[Sequence[Part], Sequence[Part]] = (), ()
+        self._drawn: Sequence[Part] = ()
 
-        def __init__(self, depth: int) -> None:
-            super().__init__()
-            self.depth = depth
-
-    def __init__(self, context: Context) -> None:
-        super().__init__(classes=_accent(context))
-        self._path: tuple[str, ...] = ()
-        self._facts: tuple[Span, ...] = ()
-        self._drawn: Sequence[Span] = ()
-
-    def show(
-        self,
-        path: Sequence[str],
-        session: ContextSession,
-        age: str,
-        sessions: SessionGroup,
-        *,
-        paused: bool,
-        background: int,
-    ) -> None:
-        """Show these values; redraw only if something has changed."""
-        facts = tuple(self._parts(session, age, sessions, background, paused=paused))
-        if not self.has_class(accent := _accent(session.connection.context)):
-            self.set_classes(accent)
-        if (tuple(path), facts) != (self._path, self._facts):
-            self._path, self._facts = tuple(path), facts
+    def show(self, screen: BaseScreen) -> None:
+        """Show where the screen is and its state; redraw only if something has changed."""
+        roomy = self.app.size.width >= _ROOMY
+        self.set_class(screen.session.connection.context.protect, "-protected")
+        shown = tuple(_path(screen, roomy=roomy)), tuple(_state(screen, roomy=roomy))
+        if shown != self._shown:
+            self._shown = shown
             self.refresh()
 
     def render(self) -> Content:
-        """Draw the line."""
-        width = self.size.width
-        *above, here = self._path or ("",)
-        crumbs: list[Span] = [(" ", TextRole.PLAIN)]
-        crumbs += [(text, TextRole.MUTED) for name in above for text in (name, " ▸ ")]
-        crumbs.append((here, TextRole.STRONG))
-        parts = list(self._facts)
-        while len(parts) > 2 and parts[2][1] is TextRole.MUTED and _width((*crumbs, *_joined(parts))) > width - 2:
-            del parts[2]
-        facts = _joined(parts)
-        for index in range(3, len(crumbs), 2):
-            (name, its), over = crumbs[index], _width((*crumbs, *facts)) + 2 - width
-            crumbs[index] = shortened(name, max(_SHORTEST, len(name) - over)), its
-        gap = max(1, width - _width(crumbs) - _width(facts) - 1)
-        self._drawn = [*crumbs, (" " * gap, TextRole.PLAIN), *facts]
-        return content([self._drawn])
+        """Draw the line. Names are shortened where there is no room."""
+        left = list(self._shown[0])
+        right = [each for part in self._shown[1] for each in (_gap(3), part)]
+        for index, part in enumerate(left):
+            (name, its), over = part.spans[0], _width((*left, *right)) + 1 - self.size.width
+            if over > 0 and part.command:
+                short = shortened(name, max(_SHORTEST, len(name) - over)), its
+                left[index] = part._replace(spans=(short, *part.spans[1:]))
+        self._drawn = [*left, _gap(self.size.width - _width((*left, *right)) - 1), *right]
+        return content([[span for part in self._drawn for span in part.spans]])
 
     def on_click(self, event: events.Click) -> None:
-        """Go to the clicked name of the path, or from the count to the findings."""
-        index = sum(end <= event.x for end in accumulate(cell_len(text) for text, _ in self._drawn))
-        if index == 2 * len(self._path) + 1:
-            self.post_message(KeyLine.Chosen(ATTENTION))
-        elif index % 2:
-            self.post_message(self.PathClicked(index // 2 + 1))
+        """Run the command of the clicked part."""
+        ends = accumulate(_width((part,)) for part in self._drawn)
+        clicked = next((part for part, end in zip(self._drawn, ends, strict=True) if event.x < end), None)
+        if clicked and clicked.command:
+            self.post_message(KeyLine.Chosen(clicked.command))
 
-    def _parts(
-        self, session: ContextSession, age: str, sessions: SessionGroup, background: int, *, paused: bool
-    ) -> Iterable[Span]:
-        """Yield the parts. Where there is no room, account and region are dropped."""
-        yield _attention(sessions)
-        context = session.connection.context
-        lab, fleet = context.kind is ContextKind.LAB, session.fleet
-        yield ("LAB", TextRole.ACCENT) if lab else (context.name or "no context", TextRole.STRONG)
-        if fleet.account:
-            yield fleet.account, TextRole.MUTED
-        if fleet.region:
-            yield fleet.region, TextRole.MUTED
-        minutes = session.arming.minutes
-        yield (f"ARMED {minutes} min", TextRole.WARN) if minutes else ("RO", TextRole.PLAIN)
-        if sessions.many:
-            read, total = sessions.read, sessions.total
-            yield (
-                (f"{total} regions", TextRole.PLAIN)
-                if read == total
-                else (f"{read} of {total} regions read", TextRole.WARN)
-            )
-        changing = background + sum(run.running for each in sessions.members for run in each.fleet.runs)
-        if changing:
-            yield f"{Mark.PENDING.glyph} {counted(changing, 'op')}", TextRole.WARN
-        known = [each.fleet for each in sessions.members]
-        running = sum(each.reading + sum(check.running for check in each.checks.values()) for each in known)
-        if running:
-            yield f"{Mark.PENDING.glyph} {running}", TextRole.ACCENT
-        yield (f"paused {age}", TextRole.WARN) if paused else (age, TextRole.PLAIN)
+
+def _path(screen: BaseScreen, *, roomy: bool) -> Iterator[Part]:
+    session, sessions = screen.session, screen.hsmctl_app.sessions
+    yield Part(((" hsmctl ", TextRole.PRIMARY_CHIP), (" LAB " if session.lab else "", TextRole.ACCENT_CHIP), SPACE))
+    names = [("" if session.lab else session.connection.context.name, FLEET)]
+    if roomy and not (sessions.many and screen.cluster is None):
+        names += [("" if session.lab else session.fleet.account, FLEET), (session.fleet.region, FLEET)]
+    names += screen.crumbs
+    *above, (here, command) = (each for each in names if each[0])
+    yield from (Part(((name, TextRole.MUTED), (" › ", TextRole.MUTED)), leads) for name, leads in above)
+    yield Part(((here, TextRole.STRONG),), command)
+
+
+def _state(screen: BaseScreen, *, roomy: bool) -> Iterator[Part]:
+    app, session = screen.hsmctl_app, screen.session
+    sessions = app.sessions
+    yield Part(_problems(sessions), ATTENTION)
+    if sessions.many and sessions.read < sessions.total:
+        yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
+    elif sessions.many and roomy:
+        yield Part(((f"{sessions.total} regions", TextRole.PLAIN),), FLEET)
+    runs = sum(run.running for each in sessions.members for run in each.fleet.runs)
+    if changing := runs + len(app.background_commands.titles):
+        words = counted(changing, "operation") if roomy else str(changing)
+        yield Part((sign(Mark.PENDING), (f" {words}", TextRole.PLAIN)), OPERATION)
+    if minutes := session.arming.minutes:
+        yield Part(((f" WRITE {minutes} min ", TextRole.WARN_CHIP),), DISARM)
+    else:
+        yield Part((("read-only", TextRole.PLAIN),), ARM)
+    old = f"{age(session.connection.clock.now(), screen.data_time)} ago" if screen.data_time else ""
+    if not app.every:
+        yield Part(((f"paused {old}".strip(), TextRole.WARN),), PAUSE)
+    elif old:
+        yield Part(((f"updated {old}" if roomy else old, TextRole.MUTED),), REFRESH)
+
+
+def _problems(sessions: SessionGroup) -> Spans:
+    """Count the problems; there are none only when every source has answered."""
+    if found := sessions.problems:
+        return sign(found[0].mark), (f" {counted(len(found), 'problem')}", role(found[0].mark))
+    if sessions.fleet.complete:
+        return sign(Mark.REPORTED), (" no problems", TextRole.PLAIN)
+    if sessions.fleet.loading:
+        return sign(Mark.PENDING), (" checking", TextRole.MUTED)
+    return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)
+
+
+def _gap(width: int) -> Part:
+    return Part(((" " * max(0, width), TextRole.PLAIN),))
+
+
+def _width(parts: Iterable[Part]) -> int:
+    return sum(cell_len(text) for part in parts for text, _ in part.spans)
 
 
 _LEADING = 3
@@ -143,7 +154,7 @@ class KeyLine(Widget):
         """Draw the line."""
         spans: list[Span] = []
         for key, command in self._fitting():
-            spans += [(f" {key} ", TextRole.ACCENT), (_label(key, command), TextRole.PLAIN)]
+            spans += [(f" {key} ", TextRole.KEY), (_label(key, command), TextRole.PLAIN)]
         return content([spans])
 
     def on_click(self, event: events.Click) -> None:
@@ -170,27 +181,4 @@ def _cells(key: str, command: UiCommand) -> int:
 
 def _label(key: str, command: UiCommand) -> str:
     """Return the text after the key; nothing if the key is the command's name."""
-    return "" if key == f":{command.name}" else f"{command.label or command.name} "
-
-
-def _attention(sessions: SessionGroup) -> Span:
-    """Count the findings; 0 only when every source has answered."""
-    if found := sessions.problems:
-        return f"! {len(found)}", TextRole.BAD if is_problem(found[0].mark) else role(found[0].mark)
-    return ("! 0", TextRole.GOOD) if sessions.fleet.complete else ("! ?", TextRole.MUTED)
-
-
-def _accent(context: Context) -> str:
-    """Return the CSS class for the header's colour: lab, real or protected."""
-    if context.kind is ContextKind.LAB:
-        return "-lab"
-    return "-protected" if context.protect else "-aws"
-
-
-def _joined(parts: Sequence[Span]) -> list[Span]:
-    """Join the parts with dots."""
-    return [span for part in parts for span in ((" · ", TextRole.MUTED), part)][1:]
-
-
-def _width(spans: Iterable[Span]) -> int:
-    return sum(cell_len(text) for text, _ in spans)
+    return "" if key == f":{command.name}" else f"{command.title} "

@@ -17,7 +17,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import VerticalScroll
 from textual.content import Content
 
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import SIGNS
 from hsmctl.base.row_filter import GRAMMAR
 
 _TWO = 130
@@ -32,17 +32,17 @@ class HelpWindow(ReadingWindow):
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q,question_mark", "dismiss(None)", "close", show=False)]
 
-    def __init__(self, path: Sequence[str], offers: Sequence[Offer]) -> None:
-        """Show the help of the screen at `path`, with its commands and their keys."""
+    def __init__(self, title: str, offers: Sequence[Offer]) -> None:
+        """Show the help of the screen with this title, with its commands and their keys."""
         super().__init__()
-        self._path, self._offers = path, {offer.command: offer for offer in offers}
+        self._heading, self._offers = title, {offer.command: offer for offer in offers}
 
     def compose(self) -> ComposeResult:
         """The text."""
         text = Detail(id="told")
         text.draw(lambda room: list(self._lines(room.width)))
         with VerticalScroll() as window:
-            window.border_title = Content(f"help · {' ▸ '.join(self._path)}")
+            window.border_title = Content(f"Help · {self._heading}")
             window.border_subtitle = "↑↓ scroll · esc closes"
             yield text
 
@@ -63,15 +63,15 @@ class HelpWindow(ReadingWindow):
     def _sections(self, width: int) -> Iterable[Sequence[Spans]]:
         commands = list(self._offers)
         own = [command for command in commands if command not in COMMON]
-        groups = [("THIS SCREEN", own), ("SCREENS", [command for command in commands if command.noun])]
+        groups = [("This screen", own), ("Screens", [command for command in commands if command.noun])]
         groups += [(title, [each for each in commands if each in members]) for title, members in SECTIONS]
         rows = [(title, [self._row(command) for command in members]) for title, members in groups if members]
         keys = [binding for binding in Table.BINDINGS if isinstance(binding, Binding)]
-        rows += [("MOVING", [(_keys(binding.key), "", binding.description) for binding in keys])]
-        rows += [("FILTER", [(form, "", keeps) for form, keeps in GRAMMAR])]
+        rows += [("Moving", [(_keys(binding.key), "", binding.description) for binding in keys])]
+        rows += [("Filter", [(form, "", keeps) for form, keeps in GRAMMAR])]
         for title, members in rows:
-            yield [((title, TextRole.STRONG),), *(line for member in members for line in _line(*member, width))]
-        yield [(("SYMBOLS", TextRole.STRONG),), *((sign(mark), (f"  {mark.word}", TextRole.PLAIN)) for mark in Mark)]
+            yield [((title, TextRole.HEADING),), *(line for member in members for line in _line(*member, width))]
+        yield [(("Signs", TextRole.HEADING),), *((sign(mark), (f"  {mark.word}", TextRole.PLAIN)) for mark in SIGNS)]
 
     def _row(self, command: UiCommand) -> tuple[str, str, str]:
         takes = f" {command.takes.upper()}" if command.takes else ""

@@ -6,29 +6,15 @@ from collections.abc import Iterable
 
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
 
-from hsmctl.base.marks import Mark
-
-_SHORT = {
-    Mark.BAD: "missing or broken",
-    Mark.DIFFERENT: "different key value",
-    Mark.UNREADABLE: "unreadable",
-    Mark.ATTRIBUTES: "attributes differ",
-    Mark.ATTENTION: "attention",
-    Mark.PARTIAL: "changing",
-    Mark.PENDING: "in progress",
-    Mark.UNPROVEN: "unproven",
-    Mark.INFERRED: "inferred",
-    Mark.REPORTED: "reported",
-    Mark.PROVED: "proved",
-}
+from hsmctl.base.marks import SIGNS, Mark
 
 
-def legend(width: int, marks: Iterable[Mark] = Mark) -> list[Spans]:
+def legend(width: int, marks: Iterable[Mark] = SIGNS) -> list[Spans]:
     """Return the symbols with their meaning, as many in a line as fit."""
     lines: list[list[Span]] = [[]]
     used = 1
     for mark in marks:
-        word = f" {_SHORT[mark]}"
+        word = f" {mark.word}"
         if used + len(word) + 3 > width and lines[-1]:
             lines.append([])
             used = 1
@@ -37,7 +23,7 @@ def legend(width: int, marks: Iterable[Mark] = Mark) -> list[Spans]:
     return [tuple(line) for line in lines]
 
 
-def with_legend(lines: list[Spans], width: int, height: int, marks: Iterable[Mark] = Mark) -> list[Spans]:
+def with_legend(lines: list[Spans], width: int, height: int, marks: Iterable[Mark] = SIGNS) -> list[Spans]:
     """Add the legend at the bottom, if there is room."""
     told = legend(width, marks)
     spare = height - len(lines) - len(told)

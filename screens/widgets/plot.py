@@ -48,7 +48,7 @@ def bar_lines(bars: Bars, height: int, *, alarm: bool = False) -> list[Spans]:
         if value is None:
             return " " if row else "·", TextRole.MUTED
         eighths = 1 + round((value - low) / (high - low) * (8 * height - 1))
-        its = (TextRole.BAD if value else TextRole.GOOD) if alarm else TextRole.ACCENT
+        its = (TextRole.BAD if value else TextRole.GOOD) if alarm else TextRole.PLOT
         return _BLOCKS[max(0, min(8, eighths - 8 * row))], its
 
     return [tuple(merge_spans(cell(value, row) for value in bars)) for row in reversed(range(height))]
@@ -68,4 +68,4 @@ def plot_lines(samples: Sequence[Sample], since: datetime, until: datetime, room
 def gauge(part: float, width: int, its: TextRole) -> Spans:
     """Draw a part between 0 and 1; anything above 0 is visible."""
     filled = max(0, min(width, ceil(part * width)))
-    return ("▇" * filled, its), ("·" * (width - filled), TextRole.MUTED)
+    return ("━" * filled, its), ("─" * (width - filled), TextRole.LINE)

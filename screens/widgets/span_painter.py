@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hsmctl.screens.widgets.column import merge_spans
-from hsmctl.screens.widgets.glyph import Span, TextRole
+from hsmctl.screens.widgets.glyph import FILLED, Span, TextRole
 from rich.segment import Segment
 from rich.style import Style
 from textual.strip import Strip
@@ -27,9 +27,11 @@ class SpanPainter:
         """Return the style of a role. `over` is a component class of the widget whose style is applied on top."""
         style = self._styles.get((role, over))
         if style is None:
-            style = self._widget.screen.get_component_rich_style(role)
-            if over:
-                style += self._widget.get_component_rich_style(over, partial=True)
+            widget = self._widget
+            own = widget.screen.get_component_rich_style(role, partial=True)
+            style = Style(bgcolor=widget.background_colors[1].rich_color) + own
+            if over and role not in FILLED:
+                style += widget.get_component_rich_style(over, partial=True)
             self._styles[role, over] = style
         return style
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, needed_filters
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
 from textual import events
 from textual.binding import Binding, BindingType
@@ -139,7 +139,7 @@ def natural_key(text: str) -> tuple[Any, ...]:
     return tuple(int(part.replace(",", "")) if index % 2 else part for index, part in enumerate(parts))
 
 
-_SPACE: Span = (" ", TextRole.PLAIN)
+_ABBREVIATIONS = {each.upper(): each for each in ("AZ", "CA", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "TLS", "UTC")}
 _MARKED: Span = ("•", TextRole.ACCENT)
 
 
@@ -275,7 +275,7 @@ class TableView(ScrollView, Generic[Item]):
         order = self.rows.order
         sorted_here = order is not None and column.sortable and order.column == column.name and y == height - 1
         arrow = ("↓" if order.descending else "↑") if order and sorted_here else ""
-        return f"{column.head(y, height)}{arrow}"
+        return f"{_capitalized(column.head(y, height))}{arrow}"
 
     def _line(self, row: int, *, at_cursor: bool) -> Strip:
         strip = self._strips.get((row, at_cursor))
@@ -285,11 +285,11 @@ class TableView(ScrollView, Generic[Item]):
                 fit_spans(column.spans(item), width, right=column.align_right) for column, width in self._layout.columns
             )
             picked = bool(self.marked) and self._identity(item) in self.marked
-            strip = self._strip(cells, "table--cursor" if at_cursor else "", _MARKED if picked else _SPACE)
+            strip = self._strip(cells, "table--cursor" if at_cursor else "", _MARKED if picked else SPACE)
             self._strips[row, at_cursor] = strip
         return strip
 
-    def _strip(self, cells: Iterable[Iterable[Span]], over: str = "", first: Span = _SPACE) -> Strip:
+    def _strip(self, cells: Iterable[Iterable[Span]], over: str = "", first: Span = SPACE) -> Strip:
         """Join cells to a line as wide as the table; `first` is the mark before them.
 
         `over` is a component class whose style is applied on top.
@@ -297,6 +297,14 @@ class TableView(ScrollView, Generic[Item]):
         leads = chain((first,), repeat((" " * self._layout.gap, TextRole.PLAIN)))
         spans = (span for lead, cell in zip(leads, cells, strict=False) for span in (lead, *cell))
         return self._brush.strip(spans, self.size.width, over)
+
+
+def _capitalized(heading: str) -> str:
+    """Write the name of a column as a word, unless it is an abbreviation or no name."""
+    if not heading.isupper():
+        return heading
+    first, *more = (_ABBREVIATIONS.get(word, word.lower()) for word in heading.split(" "))
+    return " ".join((first[:1].upper() + first[1:], *more))
 
 
 def _height(columns: Sequence[TableColumn[Any]]) -> int:

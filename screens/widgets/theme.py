@@ -17,18 +17,31 @@ COVER = "-cover"
 
 DARK = Theme(
     name="hsmctl",
-    primary="#5b9bd5",
-    secondary="#8ea6bf",
-    accent="#6fc3df",
-    success="#7bc275",
-    warning="#e8b04a",
-    error="#ff6b6b",
-    foreground="#d3dae3",
-    background="#10151b",
-    surface="#161c24",
-    panel="#222b36",
+    primary="#86abfc",
+    secondary="#9aa6c2",
+    accent="#68d8e6",
+    success="#66d995",
+    warning="#f3c566",
+    error="#ff818b",
+    foreground="#dee4f2",
+    background="#0f1420",
+    surface="#181f31",
+    panel="#212a43",
     dark=True,
-    variables={"block-cursor-background": "#2b3a4d", "footer-background": "#161c24"},
+)
+LIGHT = Theme(
+    name="hsmctl-light",
+    primary="#214fc2",
+    secondary="#515c77",
+    accent="#005f73",
+    success="#0d6834",
+    warning="#7a4f00",
+    error="#ad182d",
+    foreground="#1a2236",
+    background="#fbfcfe",
+    surface="#eef1f8",
+    panel="#e3e8f3",
+    dark=False,
 )
 CONTRAST = Theme(
     name="hsmctl-contrast",
@@ -37,17 +50,26 @@ CONTRAST = Theme(
     accent="#00e5ff",
     success="#35ff6b",
     warning="#ffd500",
-    error="#ff5c5c",
+    error="#ff7070",
     foreground="#ffffff",
     background="#000000",
     surface="#000000",
-    panel="#3a3a3a",
+    panel="#2a2a2a",
     dark=True,
-    variables={"block-cursor-background": "#003f8a", "footer-background": "#000000"},
+    variables={"row-cursor": "#002f6a", "muted": "#d8d8d8", "line": "#a0a0a0"},
 )
-_MILD = 0.25
-"""Share of the theme's primary colour in the background of the selected row."""
-THEMES = (DARK, CONTRAST)
+THEMES = (DARK, LIGHT, CONTRAST)
+
+_MIXED = {
+    "muted": ("foreground", 0.72, "ansi_bright_black"),
+    "line": ("primary", 0.3, "ansi_bright_black"),
+    "row-cursor": ("primary", 0.19, "ansi_blue"),
+    "plot": ("primary", 0.5, "ansi_blue"),
+    "good-tint": ("success", 0.12, "ansi_default"),
+    "warn-tint": ("warning", 0.12, "ansi_default"),
+    "bad-tint": ("error", 0.14, "ansi_default"),
+}
+"""Our variables: the colour that is mixed into the background, its share, and the value with 16 colours."""
 
 
 def default_theme(colours: str | None) -> str:
@@ -55,13 +77,16 @@ def default_theme(colours: str | None) -> str:
     return "ansi-dark" if colours in (None, "standard", "windows") else ""
 
 
-def row_cursor(theme: Theme, variables: Mapping[str, str]) -> str:
-    """Return the background of the selected row: pale, so that coloured symbols stay readable."""
-    own = theme.variables.get("block-cursor-background")
-    primary, background = variables["primary"], variables["background"]
-    if own or not (primary.startswith("#") and background.startswith("#")):
-        return own or variables["block-cursor-background"]
-    return Color.parse(background).blend(Color.parse(primary), _MILD).hex
+def mixed_colours(theme: Theme, variables: Mapping[str, str]) -> dict[str, str]:
+    """Return our variables for any theme, also Textual's. They are pale, so that coloured text stays readable."""
+
+    def mixed(colour: str, share: float, ansi: str) -> str:
+        pair = variables["background"], variables[colour]
+        if not all(each.startswith("#") for each in pair):
+            return ansi
+        return Color.parse(pair[0]).blend(Color.parse(pair[1]), share).hex
+
+    return {name: theme.variables.get(name) or mixed(*recipe) for name, recipe in _MIXED.items()}
 
 
 def checked_theme(wanted: str) -> str:

@@ -212,6 +212,14 @@ class HopKind(StrEnum):
     DIRECT_CONNECT = "direct_connect"
 
 
+_LINKS = {
+    HopKind.DIRECT_CONNECT: "Direct Connect",
+    HopKind.VPN: "VPN",
+    HopKind.TRANSIT_GATEWAY: "Transit Gateway",
+    HopKind.PEERING: "VPC peering",
+}
+
+
 class Hop(NamedTuple):
     """One hop of a path; its verdict is about this hop only."""
 
@@ -248,6 +256,14 @@ class PairResult:
     """All findings: a cause before its consequence, otherwise in the order of the path."""
     forward: NetPath
     reply: NetPath
+
+    @property
+    def link(self) -> str:
+        """What the client connects through; empty if the path is not known."""
+        kinds = {hop.kind for hop in self.forward.hops}
+        return next(
+            (name for kind, name in _LINKS.items() if kind in kinds), "same VPC" if self.primary is None else ""
+        )
 
     @property
     def primary(self) -> NetFinding | None:

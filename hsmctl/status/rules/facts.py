@@ -46,6 +46,11 @@ class ClientReach:
     """The worst verdict for each client: reachable, degraded, unknown or blocked."""
     causes: Mapping[str, NetFinding] = field(default_factory=dict)
     """The finding behind each verdict other than reachable."""
+    hsms: int = 0
+    reached: Mapping[str, int] = field(default_factory=dict)
+    """How many of these HSMs each client reaches."""
+    links: Mapping[str, str] = field(default_factory=dict)
+    """What each client connects through, such as VPC peering."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

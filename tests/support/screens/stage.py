@@ -42,6 +42,15 @@ class Stage:
         shown = self.app.screen._compositor.visible_widgets
         return "\n".join(str(each.render()) for each in shown if isinstance(each, Toast))
 
+    @property
+    def noun(self) -> str:
+        """The name of the screen that is shown."""
+        return self.app.current_screen.noun
+
+    async def shows(self, noun: str) -> None:
+        """Wait until the screen with this name is shown."""
+        await self.until(lambda: self.noun == noun and self.app.current_screen.is_mounted, noun)
+
     def line(self, part: str) -> str:
         """The first line on the screen that has this text."""
         return next((line for line in self.text.splitlines() if part in line), "")
@@ -108,8 +117,8 @@ async def staged(
     settled: bool = True,
     **options: Any,
 ) -> AsyncIterator[Stage]:
-    """Run the app with a connection and further options."""
-    app = HsmctlApp(connection, **options)
+    """Run the app with a connection and further options. It stays on the list of clusters unless `start_on` is given."""
+    app = HsmctlApp(connection, **{"start_on": "", **options})
     async with app.run_test(size=size, notifications=True) as pilot:
         stage = Stage(app, pilot)
         if settled:

@@ -1,0 +1,64 @@
+"""What was known about the clusters when the UI last ran, to be shown with its age until AWS answers.
+
+The file is a cache: one that cannot be read is ignored. It holds names, ids and verdicts, and nothing secret.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Sequence
+from datetime import datetime
+from hashlib import sha256
+from pathlib import Path
+from typing import NamedTuple
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.private_files import write_private
+from hsmctl.connection import Connection
+
+_log = logging.getLogger(__name__)
+
+
+class KnownCluster(NamedTuple):
+    """A cluster as it was."""
+
+    name: str
+    verdict: str
+    lines: Sequence[tuple[Mark, str]]
+    """Its problems, then its HSMs."""
+
+
+class LastKnown(NamedTuple):
+    """The clusters of one context and region at one time."""
+
+    at: datetime
+    clusters: Sequence[KnownCluster]
+
+
+def _path(connection: Connection) -> Path:
+    context = connection.context
+    whose = sha256(repr((context.name, context.profile, context.region, context.account_id)).encode()).hexdigest()
+    return connection.settings.state_folder / f"ui-last-{whose[:16]}.json"
+
+
+def read_last_known(connection: Connection) -> LastKnown | None:
+    """Read the file of this context and region."""
+    try:
+        at, clusters = json.loads(_path(connection).read_bytes())
+        found = [
+            KnownCluster(str(name), str(verdict), [(Mark[mark], str(text)) for mark, text in lines])
+            for name, verdict, lines in clusters
+        ]
+        return LastKnown(datetime.fromisoformat(at).astimezone(), found)
+    except (OSError, ValueError, TypeError, KeyError, RecursionError):
+        return None
+
+
+def keep_last_known(connection: Connection, known: LastKnown) -> None:
+    """Write the file; an error is only logged."""
+    clusters = [(*each[:2], [(mark.name, text) for mark, text in each.lines]) for each in known.clusters]
+    try:
+        write_private(_path(connection), json.dumps((known.at.isoformat(), clusters)).encode())
+    except OSError as error:
+        _log.warning("%s: %s", _path(connection), error.strerror)

@@ -1,0 +1,174 @@
+"""Figures of all clusters: HSMs by zone, keys, capacity, backups, certificates and open operations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from hsmctl.screens.state.cluster_problems import finding_mark, hsm_mark
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.widgets.column import merge_spans, share_room
+from hsmctl.screens.widgets.detail import in_columns
+from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.plot import gauge
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import BackupState, Cluster
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, counted, shortened
+from hsmctl.status.rules.fact_findings import NEARLY
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.finding import StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.status import OLDEST_BACKUP
+from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
+from hsmctl.token.rules.hsm_limits import SESSIONS, limits
+
+_PANEL = 56
+"""Least width of a panel."""
+_LEAST, _MOST = 3, 8
+"""Number of rows that each panel shows even if the pane must scroll, and at most."""
+
+
+class PanelRow(NamedTuple):
+    """A line of a panel. Rows are sorted by their symbol, then by `urgency`."""
+
+    mark: Mark
+    cluster: Cluster
+    says: str
+    part: float | None = None
+    """What the gauge shows, from 0 to 1."""
+    urgency: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class FleetPanels:
+    """Clusters, worst first, and what is known about them."""
+
+    clusters: Sequence[Cluster]
+    fleet: FleetState
+    now: datetime
+
+    def lines(self, room: Size) -> list[Spans]:
+        """Lay out the panels in as many columns as fit. A panel that is cut keeps its worst rows."""
+        across = max(1, min(3, room.width // _PANEL))
+        width = room.width // across
+        sources = {
+            "Keys, from CloudWatch": self._keys, "Sessions, peak of 15 min": self._sessions, "Capacity": self._capacity,
+            "Backups": self._backups, "Certificates": self._certificates, "Open operations": self._operations,
+        }  # fmt: skip
+        panels = [(title, self._rows(source)) for title, source in sources.items()]
+        bands = [panels[start : start + across] for start in range(0, len(panels), across)]
+        lines = self._zones()
+        wanted = [min(_MOST, max(len(rows) for _, rows in band)) for band in bands]
+        heights = share_room([_LEAST] * len(bands), wanted, room.height - len(lines) - 2 * len(bands))
+        for band, height in zip(bands, heights, strict=True):
+            lines += [(), *in_columns([self._panel(*panel, Size(width, height)) for panel in band], width)]
+        return lines
+
+    def _zones(self) -> list[Spans]:
+        """A symbol for each HSM."""
+        count = counted(sum(len(cluster.hsms) for cluster in self.clusters), "HSM")
+        head = (
+            (" HSMs by zone", TextRole.HEADING),
+            (f"   {count} in {counted(len(self.clusters), 'cluster')}", TextRole.MUTED),
+        )
+        marks: dict[str, list[Mark]] = {}
+        for cluster in self.clusters:
+            for hsm in cluster.hsms:
+                marks.setdefault(hsm.zone, []).append(hsm_mark(hsm, cluster, self.fleet))
+        width = max(map(len, marks), default=0)
+        zones = ((f" {zone:<{width}} {len(its):>4} ", sorted(its, key=rank)) for zone, its in sorted(marks.items()))
+        return [head, *(tuple(merge_spans(((name, TextRole.MUTED), *map(sign, its)))) for name, its in zones)]
+
+    def _rows(self, source: Callable[[ClusterStatus, Facts], Iterable[PanelRow]]) -> list[PanelRow]:
+        rows: list[PanelRow] = []
+        for cluster in self.clusters:
+            status = self.fleet.statuses.get(cluster.cluster_id)
+            if status and status.facts:
+                rows += source(status, status.facts)
+            else:
+                rows.append(PanelRow(Mark.UNPROVEN, cluster, "not read yet"))
+        return sorted(rows, key=_order)
+
+    def _panel(self, title: str, rows: Sequence[PanelRow], room: Size) -> list[Spans]:
+        shown = rows[: room.height]
+        cut = f"   first {len(shown)} of {len(rows)}" if len(shown) < len(rows) else "" if rows else "   none"
+        lines: list[Spans] = [((f" {title}", TextRole.HEADING), (cut, TextRole.MUTED))]
+        names = [shortened(cluster_name(row.cluster), 16) + " " if len(self.clusters) > 1 else "" for row in shown]
+        margin = max(map(len, names), default=0)
+        width = max((len(row.says) for row in shown if row.part is not None), default=0) + 1
+        for name, row in zip(names, shown, strict=True):
+            bar = () if row.part is None else gauge(row.part, room.width - margin - width - 6, role(row.mark))
+            texts = (f" {name:<{margin}}", TextRole.STRONG), (row.says.ljust(width), TextRole.PLAIN)
+            lines.append(((" ", TextRole.PLAIN), sign(row.mark), *texts, *bar))
+        return lines
+
+    def _keys(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        yield from _unknown(status, facts.coverage)
+        if isinstance(facts.coverage, Ok):
+            counts = facts.coverage.value.evidence.counts.get(KEY_METRIC, {})
+            fewer = {name for name, count in counts.items() if count < max(counts.values())}
+            yield from self._by_hsm(status.cluster, counts, limits(status.cluster.hsm_type).keys, fewer)
+
+    def _sessions(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        yield from _unknown(status, facts.sessions)
+        if isinstance(facts.sessions, Ok):
+            peaks = {name: int(max(one.value for one in seen)) for name, seen in facts.sessions.value.items() if seen}
+            full = {name for name, peak in peaks.items() if 100 * peak >= NEARLY * SESSIONS}
+            yield from self._by_hsm(status.cluster, peaks, SESSIONS, full)
+
+    def _by_hsm(self, cluster: Cluster, counts: Mapping[str, int], most: int, odd: Collection[str]) -> list[PanelRow]:
+        """A row for each HSM; with several clusters, only for the worst of each."""
+        rows = []
+        for name in (hsm.hsm_id for hsm in cluster.active_hsms):
+            if name in counts:
+                mark, part = Mark.ATTENTION if name in odd else Mark.REPORTED, counts[name] / most
+                rows.append(PanelRow(mark, cluster, f"{name} {counts[name]:>6,}", part, part))
+            else:
+                rows.append(PanelRow(Mark.UNREADABLE, cluster, f"{name} no recent value"))
+        return rows if len(self.clusters) == 1 else sorted(rows, key=_order)[:1]
+
+    def _capacity(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
+        for each in status.findings:
+            if each.topic is StatusTopic.CAPACITY:
+                says = each.says if each.figure is None else "".join(each.says.partition(each.about)[:2])
+                yield PanelRow(finding_mark(each), status.cluster, says, each.figure, each.figure or 0)
+
+    def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        if found := status.on(StatusTopic.BACKUP):
+            part = (self.now - found.time) / OLDEST_BACKUP if found.time else None
+            says = f"newest {age(self.now, found.time):>6} old" if found.time else found.says
+            yield PanelRow(finding_mark(found), status.cluster, says, part, part or 0)
+        for each in facts.backups.value if isinstance(facts.backups, Ok) and len(self.clusters) == 1 else ():
+            if each.state is BackupState.READY:
+                yield PanelRow(Mark.REPORTED, status.cluster, f"{each.backup_id} {age(self.now, each.created):>6} old")
+
+    def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        yield from _unknown(status, facts.expiries)
+        marks = {each.about: finding_mark(each) for each in status.problems if each.topic is StatusTopic.CERTIFICATE}
+        for each in facts.expiries.value if isinstance(facts.expiries, Ok) else ():
+            days = (each.expires - self.now).days
+            says = f"{each.expires:%Y-%m-%d} {'expired' if days < 0 else f'in {days:,} d':>11}  {each.what}"
+            yield PanelRow(marks.get(each.what, Mark.REPORTED), status.cluster, says, urgency=-days)
+
+    def _operations(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
+        for run in self.fleet.runs:
+            if run.running and run.plan.cluster_id == status.cluster.cluster_id:
+                yield PanelRow(Mark.PENDING, status.cluster, f"{run.done}/{len(run.plan.steps)} {run.plan.title}")
+        for each in status.problems:
+            if each.topic is StatusTopic.OPERATION:
+                yield PanelRow(finding_mark(each), status.cluster, each.says)
+
+
+def _order(row: PanelRow) -> tuple[int, float]:
+    return rank(row.mark), -row.urgency
+
+
+def _unknown(status: ClusterStatus, outcome: Outcome[Any] | None) -> Iterator[PanelRow]:
+    if isinstance(outcome, Failed):
+        yield PanelRow(Mark.UNREADABLE, status.cluster, f"UNKNOWN: {outcome.error}")

@@ -1,0 +1,61 @@
+"""The window that asks whether changes are allowed from now on."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from hsmctl.screens.state.arming import Arming
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
+from hsmctl.screens.widgets.theme import WINDOW_CSS
+from textual import on
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+from textual.containers import Horizontal, Vertical
+from textual.screen import ModalScreen
+from textual.widgets import Button, Input, Static
+
+
+class AllowWindow(ModalScreen[bool]):
+    """The window; it returns whether changes are allowed now. A protected context needs a reason."""
+
+    CSS_PATH = WINDOW_CSS
+    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    AUTO_FOCUS = "Input, #apply"
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("escape,n", "dismiss(False)", "stay read-only", show=False),
+        Binding("y,ctrl+j", "allow", "allow changes", show=False),
+        Binding("left,right", "app.focus_next", "the other button", show=False),
+    ]
+
+    def __init__(self, arming: Arming, where: str) -> None:
+        super().__init__()
+        self._arming, self._where = arming, where
+
+    def compose(self) -> ComposeResult:
+        """What it means, the reason if one is needed, and two buttons."""
+        with Vertical() as window:
+            window.border_title = "Allow changes for 10 min?"
+            window.border_subtitle = "enter allows · esc cancels"
+            mode = "protected. Your reason goes into the journal" if self._arming.needs_reason else "read-only now"
+            says = (self._where, TextRole.STRONG), (f" is {mode}.", TextRole.PLAIN)
+            yield Static(content([says, (("You still confirm each change; :disarm ends this.", TextRole.MUTED),)]))
+            if self._arming.needs_reason:
+                yield Input(placeholder="reason, such as a ticket number", compact=True)
+            with Horizontal(id="answers"):
+                yield Button("Cancel", id="cancel", compact=True)
+                yield Button("Allow", id="apply", compact=True, variant="primary")
+
+    @on(Input.Submitted)
+    @on(Button.Pressed, "#apply")
+    def action_allow(self) -> None:
+        """Allow changes."""
+        reason = "".join(each.value for each in self.query(Input)).strip()
+        if self._arming.needs_reason and not reason:
+            self.notify("Type a reason first", severity="warning")
+        elif self.is_active:
+            self._arming.arm(reason)
+            self.dismiss(result=True)
+
+    @on(Button.Pressed, "#cancel")
+    def _cancelled(self) -> None:
+        self.dismiss(result=False)

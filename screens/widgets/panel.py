@@ -1,0 +1,59 @@
+"""The parts that every screen is made of: titled panels, and containers that arrange them."""
+
+from __future__ import annotations
+
+from typing import Self
+
+from textual.content import Content
+from textual.geometry import Region
+from textual.widget import Widget
+
+from hsmctl.base.text_format import printable
+
+
+class Area(Widget):
+    """A container that draws only its background."""
+
+    BLANK = True
+
+
+class Split(Area):
+    """A list and its details. With the class `-beside` they stand side by side from 100 columns on, else from 160."""
+
+
+class Panel(Widget):
+    """A frame with a title. The note at its lower right names the source, or counts the rows."""
+
+    _edge: Region | None = None
+    """The only line that the next refresh has to draw."""
+
+    def __init__(self, title: str, *children: Widget, note: str = "", id: str | None = None, classes: str = "") -> None:
+        super().__init__(*children, id=id, classes=classes)
+        self._title = self._note = ""
+        self.entitle(title)
+        self.note(note)
+
+    def entitle(self, title: str) -> None:
+        """Set the title."""
+        if title != self._title:
+            self._title, self._edge = title, Region(-1, -1, self.outer_size.width, 1)
+            self.border_title = Content(printable(title))
+
+    def note(self, note: str) -> None:
+        """Set the note."""
+        if note != self._note:
+            self._note, self._edge = note, Region(-1, self.size.height, self.outer_size.width, 1)
+            self.border_subtitle = Content(printable(note))
+
+    def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:
+        """Redraw. Title and note change with the cursor, and Textual would draw all that is inside the frame too."""
+        edge, self._edge = self._edge, None
+        return super().refresh(*((edge,) if edge else regions), repaint=repaint, layout=layout, recompose=recompose)
+
+    def on_descendant_focus(self) -> None:
+        """Brighten the frame. `:focus-within` would restyle all that is inside it."""
+        self.add_class("-focused")
+
+    def on_descendant_blur(self) -> None:
+        """Dim the frame."""
+        self.remove_class("-focused")
