@@ -82,7 +82,7 @@ def of_unfinished(statuses: Sequence[ClusterStatus], work: Sequence[UnfinishedWo
 def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
     """Return the problems of one cluster, worst first, each only once."""
     found = [
-        *_of_cluster(cluster),
+        *(() if _parked(cluster, fleet) else _of_cluster(cluster)),
         *_of_check(cluster, fleet.check(cluster)),
         *_of_coverage(cluster, fleet),
         *_of_hold(cluster, fleet),
@@ -92,6 +92,11 @@ def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
     for problem in found:
         known.setdefault(problem.text, problem)
     return tuple(sorted(known.values(), key=lambda problem: rank(problem.mark)))
+
+
+def _parked(cluster: Cluster, fleet: FleetState) -> bool:
+    status = fleet.statuses.get(cluster.cluster_id)
+    return not cluster.hsms and status is not None and status.parked
 
 
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:

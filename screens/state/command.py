@@ -192,7 +192,7 @@ def completions(
     name, space, rest = line.lstrip().partition(" ")
     if not space:
         beginning = [command for command in commands if command.name.startswith(name)]
-        names = (command.name for command in sorted(beginning, key=lambda command: not command.noun))
+        names = (command.name for command in sorted(beginning, key=lambda it: (it.name != name, not it.noun)))
         return (*names, *(each for command in commands for each in command.aliases if name and each.startswith(name)))
     takes = next(
         (command.takes for command in commands if name in (command.name, *command.aliases)), ArgumentKind.NOTHING

@@ -39,7 +39,14 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
         case ArgumentKind.FILE:
             from hsmctl.screens.views.export import FORMATS, file_name
 
-            return [file_name((screen.crumbs[0][0], screen.noun), _moment(screen), form) for form in FORMATS]
+            return [
+                file_name(
+                    (*(name for name, leads in screen.crumbs if leads.name == "overview"), screen.noun),
+                    _moment(screen),
+                    form,
+                )
+                for form in FORMATS
+            ]
         case ArgumentKind.KEY:
             return sorted({str(key.identity) for key in _keys(screen)})
         case ArgumentKind.KEY_ID:

@@ -83,7 +83,7 @@ def fleet_verdict(fleet: FleetState, found: Sequence[Problem], width: int) -> li
     """Show the verdict on all clusters; it only says what was really checked."""
     mark, word, says = _verdict(fleet, found)
     skipped = mark is Mark.REPORTED and not all(_users_read(each, fleet) for each in fleet.clusters or ())
-    return verdict_lines(mark, word, f"{says}; users and quorum were not checked" if skipped else says, width)
+    return verdict_lines(mark, word, f"{says}; users were not checked" if skipped else says, width)
 
 
 def _verdict(fleet: FleetState, found: Sequence[Problem]) -> Verdict:

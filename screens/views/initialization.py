@@ -277,7 +277,7 @@ class InitializationScreen(ClusterBaseScreen):
         known = dict(super().form_values(form) or {})
         return known | ({"count": ("1",)} if form.path == ("hsm", "add") else {})
 
-    async def action_open(self) -> None:
+    def action_open(self) -> None:
         """Open the form of the current step; show details for any other step."""
         step = self.steps.current
         if self._known is None or step is None or step.number != self._now:
@@ -285,7 +285,7 @@ class InitializationScreen(ClusterBaseScreen):
         elif self._known.status.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED):
             self.warn(f"wait for this step: {self._known.status.next}")
         else:
-            await self.action_run(step.command)
+            self.call_later(self.action_run, step.command)
 
     def action_refresh(self) -> None:
         """Ask AWS again."""

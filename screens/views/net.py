@@ -327,7 +327,7 @@ _NOBODY: tuple[Spans, ...] = (
 class NetScreen(ClusterBaseScreen):
     """The matrix of clients and HSMs."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, NEXT_HSM, PROBE, CLIENT, FIX)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, NEXT_HSM, PROBE, CLIENT)
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (
         NEXT_HSM,

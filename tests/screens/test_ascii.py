@@ -44,12 +44,12 @@ async def test_an_ascii_terminal_gets_nothing_else() -> None:
 @pytest.mark.parametrize("size", [(60, 20), (80, 24), (120, 40), (200, 60)])
 async def test_every_size_shows_the_header_and_the_keys(size: tuple[int, int]) -> None:
     async with opened(size=size) as stage:
-        for key, screen in (("s", "sync"), ("K", "keys")):
+        for key, screen in (("s", "sync"), ("K", "key")):
             await stage.press(key)
-            await stage.sees(f"fleet ▸ lab ▸ {screen}")
+            await stage.shows(screen)
             lines = stage.text.splitlines()
             assert "LAB" in lines[0]
-            assert "actions" in lines[-1]
+            assert "Actions" in lines[-1]
             assert all(cell_len(line) <= size[0] for line in lines)
 
 
@@ -58,7 +58,7 @@ async def test_resizing_while_things_are_found_out_breaks_nothing() -> None:
         for width, height in ((60, 20), (200, 60), (20, 5), (80, 24)):
             await stage.pilot.resize_terminal(width, height)
         await stage.settle()
-        await stage.sees("nothing needs attention in")
+        await stage.sees("No problems found in")
 
 
 def test_names_in_little_room() -> None:

@@ -16,22 +16,21 @@ async def test_certificates_are_chains_and_backups_have_their_age() -> None:
     world = World()
     whole = Certificates(hsm="PEM", aws_hardware="PEM", manufacturer_hardware="PEM", cluster="PEM", csr="PEM")
     world.plane.held = {CLUSTER: replace(three_hsms(), certificates=whole)}
-    async with opened(world, size=(120, 40)) as stage:
-        await stage.press("enter")
-        await stage.settle()
+    async with opened(world, size=(200, 60)) as stage:
+        await stage.press("2")
         await stage.sees_line("AWS", "✓ HSM ─ ✓ AWS hardware ─ AWS root")
         await stage.sees_line("vendor", "✓ HSM ─ ✓ manufacturer hardware ─ manufacturer root")
         await stage.sees_line("yours", "✓ cluster ─ customer CA")
-        await stage.sees_line("✓ backup-q2w3e4r5t6y", "READY", "4 h")
+        await stage.press("7")
+        await stage.sees_line("✓ backup-q2w3e4r5t6y", "ready", "4 h")
 
 
 async def test_a_cluster_that_is_not_claimed_shows_what_is_to_be_signed() -> None:
     world = World()
     unclaimed = replace(three_hsms(), state=ClusterState.UNINITIALIZED, certificates=Certificates(csr="PEM"))
     world.plane.held = {CLUSTER: unclaimed}
-    async with opened(world, size=(120, 40)) as stage:
-        await stage.press("enter")
-        await stage.settle()
+    async with opened(world, size=(200, 60)) as stage:
+        await stage.press("2")
         await stage.sees_line("yours", "✓ signing request ─ customer CA")
 
 
@@ -41,17 +40,13 @@ async def test_what_happened_lately_stands_at_the_cluster_with_what_could_not_be
     world.audit.errors[""] = Unreachable("logs", "no answer", "try again")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("enter")
-        await stage.sees("EVENTS of the last 24 h")
-        await stage.sees_line("▲ 11-23 02:05", "DeleteHsm", "alice")
-        await stage.sees_line("? events UNKNOWN: audit log", "no answer")
+        await stage.sees_line("02:05 ▲", "DeleteHsm", "alice")
+        await stage.sees_line("? Could not read audit log")
 
 
-async def test_backups_are_named_by_completion() -> None:
+async def test_the_selected_backup_fills_in_the_form() -> None:
     async with opened(size=(120, 40)) as stage:
         await stage.enter("arm")
-        await stage.press("enter")
-        await stage.settle()
-        await stage.enter("copy_backup")
-        await stage.sees("backup copy")
-        await stage.pilot.press("b", "tab")
-        await stage.sees_line("backup *", "backup-q2w3e4r5t6y")
+        await stage.press("7")
+        await stage.pilot.press("plus")
+        await stage.sees_line("backup copy", "backup-q2w3e4r5t6y")

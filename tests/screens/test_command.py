@@ -61,7 +61,7 @@ async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_b
                 assert completions(command.name, screen.available_commands(), screen.arguments)[0] == command.name
                 for binding in Binding.make_bindings([command.binding()] if command.key else []):
                     older = (noun.name, binding.key) == ("sync", "a")
-                    assert active[binding.key].binding.action == (ALL_KEYS if older else command).action()
+                    assert active[binding.key].binding.action == (ALL_KEYS if older else command).binding().action
                     assert active[binding.key].enabled
 
 
@@ -69,10 +69,11 @@ async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_b
     ("noun", "command"), [("fleet", CHECK), ("fleet", SYNC), ("cluster", DESCRIBE), ("sync", ALL_KEYS), ("key", COPY)]
 )
 async def test_a_command_does_the_same_by_key_by_palette_and_by_name(noun: str, command: UiCommand) -> None:
-    async with opened() as stage:
-        effects = [await _effect(stage, noun, command, way) for way in ("key", "palette", "name")]
-        assert effects[0] == effects[1] == effects[2]
-        assert effects[0] != await _effect(stage, noun, command, "nothing")
+    effects = []
+    for way in ("key", "palette", "name", "nothing"):
+        async with opened() as stage:
+            effects.append(await _effect(stage, noun, command, way))
+    assert effects[0] == effects[1] == effects[2] != effects[3]
 
 
 async def test_every_command_says_what_it_does_and_none_shares_a_key_with_another() -> None:
@@ -94,45 +95,45 @@ async def test_the_help_names_every_command_of_the_screen_and_every_sign() -> No
 async def test_the_help_stands_in_two_columns_once_there_is_room() -> None:
     async with opened(size=(80, 60)) as stage:
         await stage.press("s", "question_mark")
-        assert stage.line("THIS SCREEN").strip("│ ") == "THIS SCREEN"
+        assert stage.line("This screen").strip("│ ") == "This screen"
         await stage.pilot.resize_terminal(200, 60)
-        await stage.sees_line("THIS SCREEN", "TABLES AND REFRESH")
+        await stage.sees_line("This screen", "Tables and refresh")
 
 
 async def test_the_palette_finds_a_command_by_what_it_does() -> None:
     async with opened() as stage:
         await stage.press("ctrl+p")
-        await stage.sees_line("s ", "sync", "show which replica holds which key")
-        await stage.press(*"which", "enter")
-        await stage.sees("fleet ▸ lab ▸ sync")
+        await stage.sees_line("4 s ", "sync", "show whether every HSM has every key")
+        await stage.press(*"every HSM has every key and", "enter")
+        await stage.shows("sync")
 
 
 async def test_the_line_completes_names_and_clusters_and_refuses_what_there_is_not() -> None:
     async with opened() as stage:
         await stage.press("colon", "s", "y", "tab", "space", "c", "tab", "enter")
-        await stage.sees("fleet ▸ lab ▸ sync")
+        await stage.shows("sync")
         await stage.enter("nonsense")
         await stage.sees("unknown command")
         await stage.press("escape")
         await stage.enter("remove")
-        await stage.sees("remove changes something; type :arm first")
+        await stage.sees("Allow changes for 10 min?")
         await stage.press("escape")
         await stage.enter("keys nobody")
         await stage.sees("there is no cluster nobody")
 
 
-@pytest.mark.parametrize(("typed", "seen"), [(":keys\r", "fleet ▸ lab ▸ keys"), ("/nothing", "no row matches")])
+@pytest.mark.parametrize(("typed", "seen"), [(":keys\r", "3 Keys"), ("/nothing", "no row matches")])
 async def test_keys_that_come_in_one_burst_are_all_for_the_line_that_the_first_opens(typed: str, seen: str) -> None:
     async with opened() as stage:
         for character in typed:
             key = {"\r": "enter", ":": "colon", "/": "slash"}.get(character, character)
             stage.app.post_message(Key(key, character))
         await stage.sees(seen)
-        assert len(stage.app.screen_stack) == 1 + ("▸" in seen)
+        assert len(stage.app.screen_stack) == 1 + ("Keys" in seen)
 
 
 @pytest.mark.parametrize(
-    ("typed", "seen"), [(":arm\rx", ("fleet ▸ operation", "ARMED")), (":arm\r:log\r", ("fleet ▸ log", "ARMED"))]
+    ("typed", "seen"), [(":arm\rx", ("Operations", "WRITE")), (":arm\r:log\r", ("Journal", "WRITE"))]
 )
 async def test_what_is_typed_right_after_a_line_was_entered_is_for_what_comes_then(
     typed: str, seen: tuple[str, ...]
@@ -153,7 +154,7 @@ async def test_a_line_opened_before_its_screen_is_drawn_keeps_the_keyboard() -> 
         screen.on_mount()
         await stage.pilot.pause()
         await stage.pilot.press("enter")
-        await stage.sees_line("ARMED")
+        await stage.sees_line("WRITE")
 
 
 async def test_the_keys_that_open_a_line_are_letters_within_one() -> None:
@@ -164,12 +165,12 @@ async def test_the_keys_that_open_a_line_are_letters_within_one() -> None:
 
 async def test_going_to_an_open_screen_goes_back_to_it() -> None:
     async with opened() as stage:
-        for key, screen in (("s", "sync"), ("K", "keys"), ("s", "sync")):
+        for key, screen in (("s", "sync"), ("K", "key"), ("4", "sync")):
             await stage.press(key)
-            await stage.sees(f"fleet ▸ lab ▸ {screen}")
+            await stage.shows(screen)
         assert [type(screen).__name__ for screen in stage.app.screen_stack] == ["FleetScreen", "SyncScreen"]
         await stage.enter("fleet")
-        await stage.sees("nothing needs attention in")
+        await stage.sees("No problems found in")
         assert len(stage.app.screen_stack) == 1
 
 
@@ -194,13 +195,13 @@ async def _arrive(stage: Stage, noun: str) -> BaseScreen:
         await app.pop_screen()
     app.copy_to_clipboard("")
     app.clear_notifications()
-    for line in (*app.screen.query("FilterLine"), *app.screen.query(CommandLine)):
-        await line.remove()
     if noun != "fleet":
         app.go(noun, app.session.fleet.cluster(CLUSTER))
     await stage.settle()
     screen = app.screen
     assert isinstance(screen, BaseScreen)
+    await screen.query("FilterLine, CommandLine").remove()
+    screen.filter_rows("")
     screen.table.focus()
     return screen
 
@@ -212,7 +213,7 @@ async def _effect(stage: Stage, noun: str, command: UiCommand, way: str) -> obje
     clock.sleep(1)
     began = clock.now()
     if way == "key":
-        await stage.pilot.press(command.key)
+        await stage.pilot.press(command.key.split(",")[0])
     elif way == "name":
         await stage.pilot.press("colon")
         screen.query_one(CommandLine).query_one(Input).value = command.name
@@ -222,7 +223,7 @@ async def _effect(stage: Stage, noun: str, command: UiCommand, way: str) -> obje
     await stage.settle()
     app = stage.app
     return (
-        [(type(screen).__name__, getattr(screen, "path", "")) for screen in app.screen_stack],
+        [type(screen).__name__ for screen in app.screen_stack],
         app.clipboard,
         screen.table.counts,
         app.session.fleet.checks[CLUSTER].ended == began,
@@ -246,4 +247,4 @@ async def test_a_screen_asked_for_before_anything_is_known_opens_once_it_is(line
         await stage.enter(line)
         await stage.sees("when AWS has listed the clusters")
         go.set()
-        await stage.sees(seen if " " in seen else f"fleet ▸ lab ▸ {seen}")
+        await (stage.sees(seen) if " " in seen else stage.shows(seen))

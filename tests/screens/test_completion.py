@@ -99,7 +99,7 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
         if seconds > 1:
             await stage.pilot.press("escape")
         await stage.sees("key generate is still running")
-        await stage.sees_line("fleet", "● 1 op")
+        await stage.sees_line("hsmctl", "● 1 op")
         await stage.enter("stop")
         await stage.pilot.press("q")
         await stage.sees("1 change still running", "no answer yet", "Check before you repeat them")

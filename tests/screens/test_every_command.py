@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.command_list import COMMON, NOUNS
+from hsmctl.screens.views.backups import FORMS as BACKUP_FORMS
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.cluster import FORMS
 from hsmctl.screens.views.key import KEYS
@@ -29,27 +30,34 @@ def _screen(stage: Stage) -> BaseScreen:
     return screen
 
 
+def _shows(noun: str) -> Seen:
+    return lambda stage: stage.noun == noun
+
+
 def _checked(stage: Stage) -> bool:
     return stage.app.session.fleet.checks[CLUSTER].ended == stage.app.session.connection.clock.now()
 
 
 EVERYWHERE: dict[str, tuple[str, Seen]] = {
-    "open": ("", f"▸ {HSMS[0]}"),
-    "last": ("", "nothing needs attention in"),
-    "actions": ("", f"actions · {HSMS[0]}"),
-    "attention": ("", "▸ attention"),
-    "overview": ("", "HSMS BY ZONE"),
-    "hsm": (HSMS[1][-4:], f"▸ {HSMS[1]}"),
-    "back": ("", "nothing needs attention in"),
+    "open": ("", f"› {HSMS[0]}"),
+    "last": ("", "No problems found in"),
+    "actions": ("", f"Actions · {HSMS[0]}"),
+    "attention": ("", _shows("attention")),
+    "overview": ("", "Recent events"),
+    "backups": ("", "backup-q2w3e4r5t6y"),
+    "more": ("", "Recovery"),
+    "fix": ("", "Nothing to fix here"),
+    "hsm": (HSMS[1][-4:], f"› {HSMS[1]}"),
+    "back": ("", _shows("overview")),
     "filter": ("", "text  !text  column:value"),
     "line": ("", lambda stage: bool(_screen(stage).query("CommandLine"))),
-    "help": ("", "help · fleet"),
+    "help": ("", "Help · HSMs"),
     "refresh": ("", lambda stage: stage.app.session.fleet.read_at == stage.app.session.connection.clock.now()),
     "describe": ("", "esc closes"),
     "copy": ("", lambda stage: stage.app.clipboard == HSMS[0]),
     "sort": ("", "HSM↑"),
     "turn": ("", "HSM↓"),
-    "hide": ("state", lambda stage: "STATE" not in stage.text),
+    "hide": ("state", lambda stage: "State" not in stage.line("Zone")),
     "save": ("", ".csv"),
     "pause": ("", "paused"),
     "every": ("9", lambda stage: stage.app.every == 9.0),
@@ -60,23 +68,23 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "theme": ("hsmctl-contrast", lambda stage: stage.app.theme == "hsmctl-contrast"),
     "stop": ("", "stopped waiting"),
     "quit": ("", lambda stage: stage.app.return_code == 0),
-    "fleet": ("", "nothing needs attention in"),
-    "cluster": ("", "fleet ▸ lab"),
-    "sync": ("", "▸ sync"),
-    "key": ("", "▸ keys"),
-    "net": ("", "▸ net"),
-    "user": ("", "▸ users"),
-    "ceremony": ("", "▸ ceremony"),
-    "timeline": ("", "▸ timeline"),
-    "kms": ("", "▸ kms"),
-    "posture": ("", "▸ posture"),
-    "recovery": ("", "▸ recovery"),
-    "operation": ("", "▸ operation"),
-    "lab": ("", "▸ lab"),
-    "integration": ("", "▸ integrations"),
+    "fleet": ("", "No problems found in"),
+    "cluster": ("", _shows("cluster")),
+    "sync": ("", _shows("sync")),
+    "key": ("", _shows("key")),
+    "net": ("", _shows("net")),
+    "user": ("", _shows("user")),
+    "ceremony": ("", _shows("ceremony")),
+    "timeline": ("", _shows("timeline")),
+    "kms": ("", _shows("kms")),
+    "posture": ("", _shows("posture")),
+    "recovery": ("", _shows("recovery")),
+    "operation": ("", _shows("operation")),
+    "lab": ("", _shows("lab")),
+    "integration": ("", _shows("integration")),
     "team": ("", "on this machine only"),
-    "metrics": ("", "▸ metrics"),
-    "log": ("", "▸ log"),
+    "metrics": ("", _shows("metrics")),
+    "log": ("", _shows("log")),
 }
 """Commands of every screen, run on the cluster screen."""
 TESTED_APART = ("shell", "detail_down", "detail_up")
@@ -108,7 +116,6 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "client": ("10.0.0.9", "10.0.0.9"),
         "next_hsm": ("", f"→ {HSMS[1]}"),
         "probe": ("", "no client host"),
-        "fix": ("", "copied hsmctl net collect"),
     },
     "user": {
         "create_user": ("", "user create"),
@@ -147,8 +154,17 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "what_if": ("", "─ cluster what-if ─"),
         "clean_drill": ("", "─ recovery clean ─"),
     },
-    "attention": {},
-    "overview": {},
+    "attention": {"check": ("", _checked)},
+    "overview": {
+        "evidence": ("", ".json"),
+        "check": ("", _checked),
+        "hold": ("a reason", "hold: cluster-"),
+        "release": ("a reason", "release: cluster-"),
+        "add": ("", "create an HSM"),
+        "remove": ("", "hsm remove"),
+        "replace": ("", "hsm replace"),
+    },
+    "backups": {each.name: ("", f"─ {' '.join(each.form)} ─") for each in BACKUP_FORMS},
     "hsm": {
         "check": ("", _checked),
         "since": ("3h", "last 3 h"),
@@ -216,13 +232,14 @@ async def _arrive(stage: Stage, noun: str) -> BaseScreen:
         await app.pop_screen()
     app.clear_notifications()
     app.copy_to_clipboard("")
-    for line in app.screen.query("FilterLine, CommandLine"):
-        await line.remove()
     app.session.connection.clock.sleep(1)
     app.session.arming.arm()
     if noun != "fleet":
         app.go(noun, app.session.fleet.cluster(CLUSTER), HSMS[0] if noun == "hsm" else "")
     await stage.settle()
+    for line in app.screen.query("FilterLine, CommandLine"):
+        await line.remove()
+    _screen(stage).table.marked = frozenset()
     return _screen(stage)
 
 

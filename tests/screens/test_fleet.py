@@ -25,7 +25,7 @@ def missing() -> World:
 
 async def test_a_healthy_cluster_asks_for_no_attention() -> None:
     async with opened() as stage:
-        await stage.sees("nothing needs attention in 1 cluster")
+        await stage.sees("No problems found in 1 cluster")
         await stage.misses("ATTENTION")
         await stage.sees_line("lab", "ACTIVE", "3/3", "no difference seen")
         await stage.sees(*HSMS)
@@ -34,7 +34,7 @@ async def test_a_healthy_cluster_asks_for_no_attention() -> None:
 async def test_a_missing_key_and_its_hsm_are_named_on_top() -> None:
     async with opened(missing()) as stage:
         await stage.sees_line("× lab", f"{HSMS[1]} lacks key db-kek-003")
-        assert "lacks" in stage.text.splitlines()[2]
+        assert "NOT IN SYNC" in stage.text.splitlines()[1]
         await stage.sees_line(f"{HSMS[1]} 4 keys", "×")
 
 
@@ -43,10 +43,10 @@ async def test_nothing_is_called_good_before_the_status_is_read() -> None:
     connection, now = world.hsmctl(), world.estate.now
     world.estate.now = lambda: (go.wait(10), now())[1]
     async with staged(connection, settled=False) as stage:
-        await stage.sees("reading users, backups, network and metrics of 1 cluster")
+        await stage.sees("Reading metrics, keys, users and the network of 1 cluster")
         await stage.sees_line("● lab", "ACTIVE")
         go.set()
-        await stage.sees("nothing needs attention in 1 cluster")
+        await stage.sees("No problems found in 1 cluster")
 
 
 async def test_a_replica_that_does_not_answer_is_loud_and_never_counted_as_agreeing() -> None:
@@ -55,7 +55,7 @@ async def test_a_replica_that_does_not_answer_is_loud_and_never_counted_as_agree
     async with opened(world) as stage:
         await stage.sees_line("? lab", f"{HSMS[2]} is unreadable: no answer in 20 s")
         await stage.sees_line("ACTIVE", "2 of 3 readable")
-        await stage.misses("nothing needs attention in")
+        await stage.misses("No problems found in")
 
 
 async def test_the_worst_cluster_is_first_and_under_the_cursor() -> None:
@@ -69,10 +69,10 @@ async def test_the_worst_cluster_is_first_and_under_the_cursor() -> None:
     async with opened(world, size=(120, 40)) as stage:
         await stage.sees_line("lab", "1 missing")
         await stage.sees_line("b  ", "not activated")
-        rows = [line.split()[1] for line in stage.text.splitlines() if "  3/3 " in line]
+        rows = [line.split()[2] for line in stage.text.splitlines() if "  3/3 " in line]
         assert rows == ["b", "lab", "a-healthy"]
         await stage.press("enter")
-        await stage.sees("fleet ▸ b ")
+        await stage.sees("› b ")
 
 
 async def test_degraded_hsms_and_lonely_ones_are_told() -> None:
@@ -81,9 +81,9 @@ async def test_degraded_hsms_and_lonely_ones_are_told() -> None:
     bad = replace(second, state=HsmState.DEGRADED, message="hardware failure")
     going = replace(third, state=HsmState.DELETE_IN_PROGRESS)
     world.plane.held = {CLUSTER: replace(three_hsms(), hsms=(first, bad, going))}
-    async with opened(world) as stage:
+    async with opened(world, size=(120, 40)) as stage:
         await stage.sees(f"{HSMS[1]} is degraded: hardware failure")
-        await stage.sees(f"only {HSMS[0]} is active")
+        await stage.sees(f"Only {HSMS[0]} is active")
         await stage.sees_line("ACTIVE", "1/3")
 
 
@@ -92,7 +92,7 @@ async def test_words_of_aws_are_neither_markup_nor_terminal_codes() -> None:
     cluster = replace(three_hsms(), tags={"Name": "[/x]"}, state=ClusterState.DEGRADED, message="\x1b[2J[bold]gone")
     world.plane.held = {CLUSTER: cluster}
     async with opened(world) as stage:
-        await stage.sees_line("× [/x]", "the cluster is degraded: \\x1b[2J[bold]gone")
+        await stage.sees_line("× [/x]", "The cluster is degraded: \\x1b[2J[bold]gone")
         await stage.press("d")
         await stage.sees("\\x1b[2J[bold]gone")
 
@@ -102,10 +102,10 @@ async def test_the_first_frame_waits_for_nobody_and_keys_are_answered_meanwhile(
     world.plane = world.aws.plane = SlowPlane(answer, three_hsms())
     async with opened(world, settled=False) as stage:
         await stage.pilot.pause()
-        await stage.sees("asking AWS for the clusters")
+        await stage.sees("Asking AWS for the clusters")
         await stage.pilot.press("question_mark")
         await stage.pilot.pause()
-        await stage.sees("THIS SCREEN")
+        await stage.sees("This screen")
         await stage.pilot.press("escape")
         answer.set()
         await stage.settle()
@@ -116,10 +116,10 @@ async def test_what_status_finds_has_its_columns_and_asks_for_attention() -> Non
     world = World()
     world.plane.backup_list = ()
     async with opened(world) as stage:
-        await stage.sees("USERS", "KMS", "REACH", "BACKUP")
-        await stage.sees_line("× lab", "there is no READY backup")
+        await stage.sees("Users", "KMS", "Reach", "Backup")
+        await stage.sees_line("× lab", "There is no READY backup")
         await stage.sees_line("ACTIVE", "✓ 4", "×")
-        await stage.misses("nothing needs attention in")
+        await stage.misses("No problems found in")
 
 
 async def test_sources_that_are_denied_alike_are_one_line() -> None:
@@ -141,10 +141,10 @@ async def test_an_error_is_one_line_and_enter_tells_it_whole() -> None:
     world = World()
     world.plane.error = Unreachable("DescribeClusters", "throttled", "try again in a minute")
     async with opened(world) as stage:
-        await stage.sees_line("DescribeClusters: throttled", "? AWS")
+        await stage.sees_line("? DescribeClusters: throttled")
         await stage.sees("hsmctl lab up  ")
-        await stage.press("tab", "enter")
-        await stage.sees("try again in a minute")
+        await stage.press("enter")
+        await stage.sees("try again in a minute", "esc closes")
 
 
 async def test_a_failed_refresh_blanks_nothing() -> None:
@@ -163,9 +163,8 @@ async def test_an_empty_fleet_teaches() -> None:
     world.plane.held.clear()
     async with opened(world) as stage:
         await stage.sees("No cluster")
-        await stage.sees_line(":arm, :create", "create one; then :ceremony")
-        await stage.enter("arm")
-        await stage.sees_line("r refresh  :create  a actions")
+        await stage.sees_line("+ ", "create a cluster")
+        await stage.sees_line("+ Create  r Refresh")
 
 
 async def test_only_a_lab_is_checked_without_being_asked() -> None:
@@ -173,7 +172,7 @@ async def test_only_a_lab_is_checked_without_being_asked() -> None:
     world.tokens.held["token-a"] = list(world.keys)
     async with opened(world, AWS) as stage:
         await stage.sees_line("ACTIVE", "not checked")
-        await stage.sees_line("RO")
+        await stage.sees_line("read-only")
         await stage.press("c")
         await stage.sees_line("ACTIVE", "no difference seen")
 
@@ -237,6 +236,4 @@ async def test_counts_that_differ_are_explained_by_a_check_of_every_hsm_and_by_n
         async with opened(world, size=(160, 40)) as stage:
             await stage.sees_line("× lab", f"{HSMS[1]} lacks key db-kek-003")
             await stage.sees_line("ACTIVE", "✓ 4 h")
-            assert " ".join(each.text for each in stage.app.sessions.problems).count("token keys by count") == told, (
-                stage.text
-            )
+            assert sum(each.details is not None for each in stage.app.sessions.problems) == told, stage.text

@@ -90,7 +90,7 @@ async def test_nothing_is_made_before_arming() -> None:
         await stage.press("K")
         for name in ("generate", "delete", "import", "wrap", "rotate"):
             await stage.enter(name)
-            await stage.sees("changes something; type :arm first")
+            await stage.sees("Allow changes for 10 min?")
             await stage.pilot.press("escape")
 
 

@@ -37,7 +37,7 @@ async def test_the_lab_is_drawn_zone_by_zone_with_what_is_wrong_where_it_is_wron
     world = World()
     world.faults.known.append(LabFault(name="net-group", fault_id="f1"))
     world.lab.dead.add(HSMS[2])
-    async with opened(world, size=(120, 40)) as stage:
+    async with opened(world, size=(120, 70)) as stage:
         await stage.press("L")
         await stage.settle()
         rows = [line for line in stage.text.splitlines() if " az " in line]
@@ -76,7 +76,7 @@ async def test_a_scenario_is_played_and_there_is_no_other() -> None:
 async def test_a_real_fleet_has_no_lab() -> None:
     async with opened(context=Context(name="prod", kind=ContextKind.AWS)) as stage:
         await stage.press("L")
-        await stage.sees("fleet")
+        await stage.shows("fleet")
         assert len(stage.app.screen_stack) == 1
 
 

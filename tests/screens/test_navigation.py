@@ -22,7 +22,7 @@ from support.world import CLUSTER, HSMS, NOW, World, aes
 from support.world_faults import FAULTS, healthy
 from textual.events import Key, MouseScrollDown
 
-from hsmctl.access.user import UserAccounts
+from hsmctl.access.passwords import Passwords
 from hsmctl.app.forms import form
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import UsageError
@@ -40,35 +40,41 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
     world = World()
     world.estate.sick = {HSMS[2]}
     async with opened(world) as stage:
-        await stage.pilot.click(offset=(stage.text.index("! 1"), 0))
-        await stage.sees("▸ attention", f":replace {HSMS[2]}")
+        await stage.pilot.click(offset=(stage.text.index("1 problem"), 0))
+        await stage.shows("attention")
+        await stage.sees(f":replace {HSMS[2]}")
         burst(stage, "\r")
-        await stage.sees(f"▸ {HSMS[2]}", f"× {HSMS[2]} is ACTIVE", "not published by hsm2m", "] scrolls down")
+        await stage.sees(f"› {HSMS[2]}", f"× {HSMS[2]} is ACTIVE", "not published by hsm2m", "] scrolls down")
         await stage.sees_line("unhealthy", "█", "yes")
         await stage.settle()
         world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]
         stage.app.current_screen.follow()
         await stage.press(*["right_square_bracket"] * 2)
-        await stage.sees("carol", "security group")
-        await stage.pilot.click(offset=(stage.text.index("lab"), 0))
-        await stage.sees("ZONE")
+        await stage.sees("carol")
+        await stage.pilot.click("#cluster")
+        await stage.shows("cluster")
         assert stage.app.current_screen.selected_id == HSMS[2]
         assert "unhealthy" in str(stage.app.current_screen.describe(80)[1][0])
         burst(stage, "-")
-        await stage.sees(f"▸ {HSMS[2]}")
+        await stage.sees(f"› {HSMS[2]}")
 
 
 async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_path):
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
-        burst(stage, "a")
-        await stage.sees_line(":create", "type :arm first")
+        burst(stage, "a/shell")
+        await stage.sees_line("Shell", "the context has no client host")
+        await stage.pilot.press("escape")
+        burst(stage, "a/allow")
+        await stage.sees("allow changes")
+        await stage.misses("Shell")
         await stage.pilot.click(offset=(12, stage.text.splitlines().index(stage.line("allow changes"))))
-        await stage.sees("ARMED")
+        await stage.sees("WRITE")
         burst(stage, "al:add 2\r")
         await stage.sees("add 2 HSMs")
         await stage.press("escape")
         burst(stage, ":scale x y\rq")
-        await stage.sees("▸ log", "unexpected argument y")
+        await stage.shows("log")
+        await stage.sees("unexpected argument y")
         await stage.settle()
         assert stage.app.return_code is None
 
@@ -76,7 +82,8 @@ async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_
 async def test_a_filter_begins_anew_and_a_command_does_not_return_to_it():
     async with opened() as stage:
         burst(stage, "/x\r/lab\r:stop\r:log\r:fleet\r:overview\r")
-        await stage.sees("▸ overview", "CAPACITY")
+        await stage.shows("overview")
+        await stage.sees("Capacity")
         assert stage.app.screen_stack[0].table.counts == (1, 1)
 
 
@@ -99,9 +106,7 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
 async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
-        answer = start(
-            lambda: UserAccounts._new_password(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob")
-        )
+        answer = start(lambda: Passwords._typed(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob"))
         await stage.sees("new password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")
@@ -179,7 +184,7 @@ async def test_a_client_that_misses_hsms_leads_to_the_network():
 
 async def test_without_a_client_host_the_fleet_says_what_was_not_asked():
     async with opened() as stage:
-        await stage.sees_line("nothing needs attention", "not asked: users and policies")
+        await stage.sees_line("No problems found", "users were not checked")
 
 
 async def test_the_wheel_reaches_later_completions():

@@ -52,7 +52,7 @@ async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -
 
 async def test_the_worst_way_is_drawn_first_and_the_others_are_named() -> None:
     _, connection, _ = prepared("closed-acl-in-one-subnet")
-    async with staged(connection, (120, 40)) as stage:
+    async with staged(connection, (120, 80)) as stage:
         await stage.press("n")
         await stage.settle()
         await stage.sees_line("× app1", "‹×›", "2 of 3: NACL_FWD_EGRESS_DENY")
@@ -73,7 +73,7 @@ async def test_ways_that_are_alike_are_drawn_once() -> None:
 
 async def test_a_low_screen_counts_the_stations_of_a_sound_direction_before_it_drops_the_fix() -> None:
     _, connection, _ = prepared("transit-zone")
-    async with staged(connection, (80, 16)) as stage:
+    async with staged(connection, (80, 34)) as stage:
         await stage.press("n")
         await stage.settle()
         await stage.sees("hops OK", "TGW_AZ_NOT_ATTACHED:", " fix ")

@@ -28,9 +28,12 @@ async def test_nothing_changes_before_arming(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
         await stage.press("enter")
         await stage.enter("add")
-        await stage.sees("add changes something; type :arm first")
-        names = [command.name for command in stage.app.screen.available_commands()]  # type: ignore[attr-defined]
-        assert not {"add", "remove", "replace"} & set(names)
+        await stage.sees("Allow changes for 10 min?")
+        await stage.press("escape")
+        assert not stage.app.session.arming.armed
+        await stage.pilot.press("plus", "enter")
+        await stage.sees("add 1 HSM to")
+        assert stage.app.session.arming.armed
 
 
 async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -> None:
@@ -213,8 +216,8 @@ def _answer(asked: list[str], prompt: str) -> Secret:
 
 async def _armed_at_cluster(stage: Stage) -> None:
     await stage.enter("arm")
-    await stage.press("enter")
-    await stage.sees("fleet ▸ lab", HSMS[0], "ARMED")
+    await stage.press("2")
+    await stage.sees(HSMS[0], "WRITE")
 
 
 def _plan() -> Plan:

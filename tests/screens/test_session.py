@@ -26,24 +26,24 @@ AWS = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", regi
 async def test_changes_are_allowed_for_ten_minutes_once_somebody_says_so() -> None:
     world = World()
     async with opened(world) as stage:
-        await stage.sees_line("LAB", "RO")
+        await stage.sees_line("LAB", "read-only")
         await stage.enter("arm")
-        await stage.sees_line("LAB", "ARMED 10 min")
+        await stage.sees_line("LAB", "WRITE 10 min")
         world.clock.sleep(9 * 60 + 1)
         await stage.press("r")
-        await stage.sees_line("ARMED 1 min")
+        await stage.sees_line("WRITE 1 min")
         world.clock.sleep(60)
         assert not stage.app.session.arming.armed
         await stage.press("r")
-        await stage.sees_line("LAB", "RO")
+        await stage.sees_line("LAB", "read-only")
 
 
 async def test_disarming_is_at_once() -> None:
     async with opened() as stage:
         await stage.enter("arm")
-        await stage.sees_line("ARMED")
+        await stage.sees_line("WRITE")
         await stage.enter("disarm")
-        await stage.sees_line("LAB", "RO")
+        await stage.sees_line("LAB", "read-only")
 
 
 async def test_a_protected_context_wants_a_reason_and_hands_it_on() -> None:
@@ -52,7 +52,7 @@ async def test_a_protected_context_wants_a_reason_and_hands_it_on() -> None:
         await stage.sees("it is protected")
         assert not stage.app.session.arming.armed
         await stage.enter("arm restore the database")
-        await stage.sees_line("ARMED")
+        await stage.sees_line("WRITE")
         assert stage.app.session.connection.break_glass == "restore the database"
         await stage.enter("disarm")
         assert stage.app.session.connection.break_glass == ""
@@ -93,16 +93,15 @@ async def test_another_context_is_another_fleet_with_nothing_left_open_or_armed(
     async with staged(World().hsmctl(), other_contexts=configured(tmp_path, there.hsmctl(AWS))) as stage:
         await stage.enter("arm")
         await stage.press("s")
-        await stage.sees("fleet ▸ lab ▸ sync")
+        await stage.shows("sync")
         await stage.enter("context prod")
         await stage.settle()
-        await stage.sees_line("fleet", "prod", "RO")
-        await stage.sees_line("payments", "ACTIVE")
-        assert len(stage.app.screen_stack) == 1
+        await stage.sees_line("prod › payments", "read-only")
+        await stage.shows("overview")
         assert stage.app.every == AWS_EVERY
         await stage.enter("context nowhere")
         await stage.sees("context nowhere: ")
-        await stage.sees_line("payments", "ACTIVE")
+        await stage.sees("prod › payments")
 
 
 async def test_another_region_is_asked_for_by_name(tmp_path: Path) -> None:
@@ -110,17 +109,16 @@ async def test_another_region_is_asked_for_by_name(tmp_path: Path) -> None:
     async with staged(here, other_contexts=configured(tmp_path, here, there)) as stage:
         await stage.enter("region eu-west-1")
         await stage.settle()
-        await stage.sees_line("fleet", "prod")
+        await stage.sees("prod › lab")
         assert stage.app.session.connection is there
 
 
 async def test_keys_of_the_operator_replace_ours_and_the_line_of_keys_says_so() -> None:
     async with staged(World().hsmctl(), keymap={"sync": "S"}) as stage:
-        await stage.sees_line("S sync")
         await stage.press("s")
         assert len(stage.app.screen_stack) == 1
         await stage.press("S")
-        await stage.sees("fleet ▸ lab ▸ sync")
+        await stage.sees_line("S Sync", "5 Network")
 
 
 def test_a_key_for_no_command_and_a_theme_there_is_not_are_refused() -> None:
@@ -140,7 +138,7 @@ async def test_a_screen_has_keys_of_the_operator_for_its_own_commands_too() -> N
     keys = checked_keys({"mark": "M,f9"})
     async with staged(World().hsmctl(), keymap=keys) as stage:
         await stage.press("K")
-        await stage.sees_line("M mark")
+        await stage.sees_line("M Mark")
         await stage.press("M")
         await stage.sees("• 1 marked")
         await stage.press("f9")
@@ -156,8 +154,8 @@ async def test_theme_rate_order_and_columns_are_remembered(tmp_path: Path) -> No
         await stage.settle()
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
         assert (stage.app.theme, stage.app.every) == ("hsmctl-contrast", 7.0)
-        await stage.sees_line("CLUSTER", "HSMS↓")
-        assert "STATE" not in stage.line("CLUSTER")
+        await stage.sees_line("Cluster ", "HSMs↓")
+        assert "State" not in stage.line("HSMs↓")
     assert (tmp_path / "ui.json").stat().st_mode & 0o777 == 0o600
 
 

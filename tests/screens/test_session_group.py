@@ -24,16 +24,16 @@ STAGING = replace(PROD, name="staging", region="eu-central-1", protect=False)
 async def test_the_fleet_holds_the_clusters_of_all_regions_and_says_which_is_where(tmp_path: Path) -> None:
     prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging]) as stage:
-        await stage.sees_line("CLUSTER", "CONTEXT", "REGION")
+        await stage.sees_line("Cluster", "Context", "Region")
         await stage.sees_line("payments", "prod", "use1", "3/3")
         await stage.sees_line("sandbox", "staging", "euc1", "3/3")
-        await stage.sees_line("fleet", "2 regions")
+        await stage.sees_line("Clusters", "2 problems")
 
 
 async def test_one_region_needs_no_columns_that_tell_regions_apart(tmp_path: Path) -> None:
     async with staged(_region("payments", PROD, tmp_path)[1]) as stage:
         await stage.sees_line("payments", "3/3")
-        await stage.misses("CONTEXT")
+        await stage.misses("Context")
         await stage.misses("places")
 
 
@@ -41,10 +41,10 @@ async def test_the_header_and_its_colour_are_those_of_the_cluster_under_the_curs
     prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging], size=(120, 30)) as stage:
         await _on(stage, "payments")
-        await stage.sees_line("fleet", "prod", "us-east-1")
+        await stage.sees_line("Clusters", "prod", "us-east-1")
         assert stage.app.screen.query_one("Header").has_class("-protected")
         await _on(stage, "sandbox")
-        await stage.sees_line("fleet", "staging", "eu-central-1")
+        await stage.sees_line("Clusters", "staging", "eu-central-1")
         assert not stage.app.screen.query_one("Header").has_class("-protected")
 
 
@@ -53,9 +53,9 @@ async def test_a_cluster_is_entered_with_its_own_context_arming_and_journal(tmp_
     async with staged(prod, others=[staging]) as stage:
         await _on(stage, "sandbox")
         await stage.enter("arm")
-        await stage.sees_line("fleet", "staging", "ARMED")
+        await stage.sees_line("Clusters", "staging", "WRITE")
         await stage.press("enter")
-        await stage.sees_line("fleet ▸ sandbox", "staging", "ARMED")
+        await stage.sees_line("staging › sandbox", "WRITE")
         await stage.enter("add")
         await stage.sees("create an HSM")
         await stage.pilot.press("right", "enter")
@@ -65,9 +65,9 @@ async def test_a_cluster_is_entered_with_its_own_context_arming_and_journal(tmp_
         assert not list(prod.journal.records())
         assert "operation-started" in [each["kind"] for each in staging.journal.records()]
         await stage.enter("cluster payments")
-        await stage.sees_line("fleet ▸ payments", "prod", "RO")
+        await stage.sees_line("prod › payments", "read-only")
         await stage.enter("add")
-        await stage.sees("changes something; type :arm first")
+        await stage.sees("Allow changes for 10 min?", "is protected")
 
 
 async def test_clusters_of_the_same_name_in_two_contexts_are_two_places(tmp_path: Path) -> None:
@@ -76,7 +76,7 @@ async def test_clusters_of_the_same_name_in_two_contexts_are_two_places(tmp_path
         await stage.press("enter")
         first = stage.app.session
         await stage.press("escape", "down", "enter")
-        await stage.sees_line("fleet ▸ payments")
+        await stage.sees_line("› payments")
         assert stage.app.session is not first
 
 
@@ -85,10 +85,10 @@ async def test_a_region_that_could_not_be_read_is_a_row_and_hides_nobody(tmp_pat
     error = Unreachable("cloudhsm:DescribeClusters", "no answer", "r tries again")
     dead = _region("sandbox", replace(PROD, region="eu-west-1"), tmp_path, error)[1]
     async with staged(prod, others=[dead]) as stage:
-        await stage.sees_line("? prod/eu-west-1", "could not be read", "no answer")
+        await stage.sees_line("? prod/eu-west-1", "Could not be read", "no answer")
         await stage.sees_line("payments", "use1", "3/3")
         await stage.sees_line("1 of 2 regions read")
-        await stage.misses("nothing needs attention in")
+        await stage.misses("No problems found in")
 
 
 async def test_a_context_that_makes_no_sense_is_a_row_too(tmp_path: Path) -> None:
@@ -102,7 +102,7 @@ async def test_several_are_named_after_a_command_and_all_regions_by_one_word(tmp
     prod, staging = _region("payments", PROD, tmp_path)[1], _region("sandbox", STAGING, tmp_path)[1]
     central = _region("sandbox", replace(PROD, region="eu-central-1"), tmp_path)[1]
     contexts = configured(tmp_path, prod, staging, central)
-    async with staged(_region("here", PROD, tmp_path)[1], other_contexts=contexts, size=(120, 24)) as stage:
+    async with staged(_region("here", PROD, tmp_path)[1], other_contexts=contexts, size=(120, 40)) as stage:
         await stage.enter("context prod,staging,nowhere")
         await stage.settle()
         await stage.sees_line("payments", "prod")
@@ -112,8 +112,7 @@ async def test_several_are_named_after_a_command_and_all_regions_by_one_word(tmp
         await stage.enter("region all")
         await stage.settle()
         assert stage.app.session.connection is central
-        await stage.sees_line("sandbox", "3/3")
-        await stage.misses("CONTEXT")
+        await stage.sees("eu-central-1 › sandbox")
 
 
 def test_no_context_at_all_is_the_reason_of_the_first(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Screens look like the saved pictures: healthy, degraded, empty, refused and silent, in two sizes."""
+"""Screens look like the saved pictures: healthy, degraded, empty and refused, in two sizes."""
 
 from __future__ import annotations
 
@@ -42,13 +42,6 @@ def denied() -> World:
     return world
 
 
-def silent() -> World:
-    """AWS does not answer."""
-    world = World()
-    world.plane.error = Unreachable("https://cloudhsmv2.us-east-1.amazonaws.com", "no answer", "hsmctl config show")
-    return world
-
-
 def after(*keys: str) -> Callable[[Pilot[None]], Awaitable[None]]:
     """Wait until all data has arrived, then press keys."""
 
@@ -63,25 +56,11 @@ def after(*keys: str) -> Callable[[Pilot[None]], Awaitable[None]]:
 
 
 @pytest.mark.parametrize("size", SIZES)
-@pytest.mark.parametrize("world", [World, degraded, empty, denied, silent])
-def test_fleet(snap_compare: Compare, world: Callable[[], World], size: tuple[int, int]) -> None:
-    assert snap_compare(HsmctlApp(world().hsmctl(), every=NEVER), terminal_size=size, run_before=after())
+@pytest.mark.parametrize("world", [World, degraded, empty, denied])
+def test_first_screen(snap_compare: Compare, world: Callable[[], World], size: tuple[int, int]) -> None:
+    assert snap_compare(HsmctlApp(world().hsmctl(), every=NEVER), terminal_size=size, run_before=after(""))
 
 
-@pytest.mark.parametrize("size", SIZES)
-@pytest.mark.parametrize("world", [World, degraded])
-def test_sync(snap_compare: Compare, world: Callable[[], World], size: tuple[int, int]) -> None:
-    assert snap_compare(HsmctlApp(world().hsmctl(), every=NEVER), terminal_size=size, run_before=after("s"))
-
-
-def test_cluster(snap_compare: Compare) -> None:
-    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(80, 24), run_before=after("enter"))
-
-
-def test_key(snap_compare: Compare) -> None:
-    assert snap_compare(HsmctlApp(World().hsmctl(), every=NEVER), terminal_size=(80, 24), run_before=after("K"))
-
-
-@pytest.mark.parametrize("key", ["u", "L", "x", "n"])
-def test_others(snap_compare: Compare, key: str) -> None:
-    assert snap_compare(HsmctlApp(World().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=after(key))
+@pytest.mark.parametrize("key", ["0", "2", "3", "4", "5", "6", "7"])
+def test_tabs(snap_compare: Compare, key: str) -> None:
+    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=after("", key))

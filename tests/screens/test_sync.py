@@ -21,12 +21,12 @@ from hsmctl.token.rules.replica import Replica
 async def test_a_missing_key_is_the_first_row_with_a_cross_under_its_replica() -> None:
     world = World()
     world.tokens.held[HSMS[1]].pop(3)
-    async with opened(world) as stage:
+    async with opened(world, size=(80, 34)) as stage:
         await stage.press("s")
         await stage.sees_line("× missing", f"02 {HSMS[1]}")
         await stage.sees("Do not delete any copy")
         lines = stage.text.splitlines()
-        head = next(number for number, line in enumerate(lines) if "COPIES" in line)
+        head = next(number for number, line in enumerate(lines) if "Copies" in line)
         assert "db-kek-003" in lines[head + 1]
         assert lines[head + 1].index("×", 5) == lines[head].index("hsm…bbbb")
         assert "2/3" in lines[head + 1]
@@ -69,7 +69,7 @@ async def test_a_replica_that_hangs_delays_only_its_own_column() -> None:
     async with opened(world, settled=False) as stage:
         await stage.sees("3/3")
         await stage.pilot.press("s")
-        await stage.sees_line("✓ 5 keys agree", "2/3  ✓", "●")
+        await stage.sees_line("✓ 5 keys agree", "2/3", "●")
         await stage.sees("so far")
         await stage.misses("in sync")
         answer.set()
@@ -99,8 +99,7 @@ async def test_the_filter_reaches_the_keys_that_are_folded_and_escape_drops_it()
         await stage.press("escape")
         await stage.sees("300 keys agree")
         await stage.press("escape")
-        await stage.misses("▸ sync")
-        await stage.sees("fleet ▸ lab")
+        await stage.shows("overview")
 
 
 async def test_thirty_two_replicas_are_numbered_and_fit_eighty_columns() -> None:

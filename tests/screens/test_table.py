@@ -105,14 +105,14 @@ async def test_a_filter_keeps_the_cursor_and_says_when_nothing_matches() -> None
 async def test_columns_give_way_in_a_narrow_terminal_and_come_back() -> None:
     app = TableApp(range(50))
     async with app.run_test(size=(60, 20)) as pilot:
-        assert "HEX" in texts(app.table)[0]
+        assert "Hex" in texts(app.table)[0]
         await pilot.resize_terminal(30, 8)
         await pilot.pause()
-        assert "HEX" not in texts(app.table)[0]
+        assert "Hex" not in texts(app.table)[0]
         assert all(len(line) <= 30 for line in texts(app.table))
         await pilot.resize_terminal(120, 40)
         await pilot.pause()
-        assert "HEX" in texts(app.table)[0]
+        assert "Hex" in texts(app.table)[0]
 
 
 async def test_the_mouse_moves_the_cursor() -> None:

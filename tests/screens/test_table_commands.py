@@ -26,16 +26,16 @@ async def test_a_table_is_sorted_by_the_next_column_the_named_one_and_the_clicke
         await stage.press("K")
         assert _labels(stage) == ["key-1", "key-10", "key-9"]  # the original order
         await stage.press("o")
-        await stage.sees_line("KEY↑")
+        await stage.sees_line("Key↑")
         assert _labels(stage) == ["key-1", "key-9", "key-10"]
         await stage.press("O")
-        await stage.sees_line("KEY↓")
+        await stage.sees_line("Key↓")
         assert _labels(stage) == ["key-10", "key-9", "key-1"]
         await stage.enter("sort id")
         await stage.settle()
         assert _labels(stage) == ["key-9", "key-10", "key-1"]
         await stage.pilot.click("#keys", offset=(3, 0))
-        await stage.sees_line("KEY↑")
+        await stage.sees_line("Key↑")
         await stage.enter("sort nonsense")
         await stage.sees("cannot sort by nonsense")
 
@@ -51,12 +51,12 @@ async def test_a_column_is_hidden_and_shown_again_but_never_the_first() -> None:
         await stage.press("K")
         await stage.enter("hide class")
         await stage.settle()
-        assert "CLASS" not in stage.line("KEY ")
+        assert "Class" not in stage.line("Key ")
         await stage.enter("hide class")
-        await stage.sees_line("KEY", "CLASS")
+        await stage.sees_line("Key ", "Class")
         await stage.enter("hide key")
         await stage.sees("which column?")
-        await stage.sees_line("KEY", "CLASS")
+        await stage.sees_line("Key ", "Class")
 
 
 async def test_what_is_shown_is_saved_as_csv_and_json(tmp_path: Path) -> None:
@@ -142,4 +142,4 @@ def test_records_with_other_columns_are_one_table() -> None:
 
 
 def _labels(stage: Stage) -> list[str]:
-    return [line.split()[0] for line in stage.text.splitlines() if "secret-key" in line and "AES" in line]
+    return [line.split()[1] for line in stage.text.splitlines() if "secret-key" in line and "AES" in line]

@@ -109,7 +109,7 @@ def test_the_terminal_is_as_it_was(
         for size in ((5, 20), (50, 200), (1, 1), (20, 60)):
             terminal.resize(*size)
             os.kill(terminal.process.pid, signal.SIGWINCH) if terminal.seen else None
-        terminal.until(b"fleet")
+        terminal.until(b"hsmctl")
         for size in ((5, 20), (50, 200), (24, 80)):
             terminal.resize(*size)
         if isinstance(leave, bytes):
@@ -123,7 +123,7 @@ def test_the_terminal_is_as_it_was(
 
 def test_a_terminal_that_is_gone_ends_it(tmp_path: Path) -> None:
     with running(tmp_path) as terminal:
-        terminal.until(b"fleet")
+        terminal.until(b"hsmctl")
         os.close(terminal.fd)
         terminal.fd = -1
         assert terminal.process.wait(30) == 128 + signal.SIGHUP
@@ -199,7 +199,7 @@ def test_without_standard_input_it_does_not_begin(tmp_path: Path, how: str) -> N
 
 def test_standard_input_that_is_closed_meanwhile_ends_it_in_good_order(tmp_path: Path) -> None:
     with running(tmp_path, closing=_CLOSING) as terminal:
-        terminal.until(b"fleet")
+        terminal.until(b"hsmctl")
         terminal.process.send_signal(signal.SIGUSR1)
         assert terminal.ended() == 128 + signal.SIGHUP
         assert restored(terminal.seen)
@@ -208,7 +208,7 @@ def test_standard_input_that_is_closed_meanwhile_ends_it_in_good_order(tmp_path:
 
 def test_a_hangup_ends_it_in_good_order(tmp_path: Path) -> None:
     with running(tmp_path) as terminal:
-        terminal.until(b"fleet")
+        terminal.until(b"hsmctl")
         os.kill(terminal.process.pid, signal.SIGHUP)
         assert terminal.ended() == 128 + signal.SIGHUP
         assert restored(terminal.seen)
@@ -216,7 +216,7 @@ def test_a_hangup_ends_it_in_good_order(tmp_path: Path) -> None:
 
 def test_stopped_and_taken_up_again_it_hands_the_terminal_over_and_draws_anew(tmp_path: Path) -> None:
     with running(tmp_path) as terminal:
-        terminal.until(b"fleet")
+        terminal.until(b"hsmctl")
         os.kill(terminal.process.pid, signal.SIGTSTP)
         terminal.until(LEFT)
         terminal.until(CURSOR_SHOWN)
@@ -224,7 +224,7 @@ def test_stopped_and_taken_up_again_it_hands_the_terminal_over_and_draws_anew(tm
         terminal.seen = b""
         os.kill(terminal.process.pid, signal.SIGCONT)
         terminal.until(ENTERED)
-        terminal.until(b"fleet")
+        terminal.until(b"hsmctl")
         os.write(terminal.fd, b"q")
         assert terminal.ended() == 0
         assert restored(terminal.seen)

@@ -42,7 +42,7 @@ async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
 async def test_many_of_one_kind_are_one_line_that_unfolds_and_is_searched_whole() -> None:
     world = _world()
     world.audit.logs[HSMS[0]] += [logged(number, "CN_GENERATE_KEY", user="crypto_user") for number in range(1, 40)]
-    async with opened(world, size=(120, 60)) as stage:
+    async with opened(world, size=(120, 80)) as stage:
         await stage.press("t")
         await stage.sees_line("▸ 39 × key generated")
         await stage.sees("41 events from")
@@ -100,7 +100,7 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         while "journal" not in str(stage.line("11-23")):
             await stage.press("j")
         await stage.press("enter")
-        await stage.sees("fleet ▸ operation")
+        await stage.shows("operation")
         await stage.sees_line("add 1 HSM", "finished")
 
 

@@ -117,7 +117,7 @@ async def staged(
     settled: bool = True,
     **options: Any,
 ) -> AsyncIterator[Stage]:
-    """Run the app with a connection and further options. It stays on the list of clusters unless `start_on` is given."""
+    """Run the app with a connection and further options; without `start_on` it stays on the list of clusters."""
     app = HsmctlApp(connection, **{"start_on": "", **options})
     async with app.run_test(size=size, notifications=True) as pilot:
         stage = Stage(app, pilot)
