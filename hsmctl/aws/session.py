@@ -21,6 +21,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.aws.foreign_answers import refuse_foreign
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.loopback import is_loopback
+from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret
 
 if TYPE_CHECKING:
@@ -216,6 +217,7 @@ class Aws:
         self.before_request(event_name.split(".")[1])
         with self._counting:
             self.requests += 1
+        PROGRESS.debug("AWS request %d, %s", self.requests, event_name.partition(".")[2].replace(".", ":"))
 
     def _check_endpoint(self, service: str, endpoint_url: str) -> None:
         """Refuse an address of this machine from AWS_ENDPOINT_URL_* or a profile: only the lab may use one."""

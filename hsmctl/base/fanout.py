@@ -10,6 +10,7 @@ from typing import Generic, TypeVar
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.progress import PROGRESS
 
 WORKERS = 32
 """Threads of one fan-out: enough for every HSM of the largest cluster."""
@@ -71,6 +72,8 @@ def each(
     """
     fan = FanOut(targets, work, clock)
     for place, outcome in fan.outcomes(deadline):
+        if len(targets) > 1:
+            PROGRESS.debug("%d of %d answered", len(targets) - len(fan.waiting), len(targets))
         yield targets[place], outcome
     for target in fan.waiting.values():
         yield target, late(target)

@@ -24,6 +24,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change_view import CHANGE, PLAN, change_document, plan_document, plan_lines
+from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import LONG
 
@@ -129,9 +130,10 @@ def confirm(what: str, wanted: str, given: str | None, why: str = "it cannot be 
     if given is None and not sys.stdin.isatty():
         raise UsageError(what, f"{why}, and there is no terminal to confirm it", f"--confirm {wanted}")
     if given is None:
-        sys.stderr.write(f"{what}: {why}. Type {wanted} to continue: ")
-        sys.stderr.flush()
-        given = sys.stdin.readline().strip()
+        with LINE.hidden():
+            sys.stderr.write(f"{what}: {why}. Type {wanted} to continue: ")
+            sys.stderr.flush()
+            given = sys.stdin.readline().strip()
     if given != wanted:
         raise Denied(what, "not confirmed: the typed text does not match", f"type {wanted}")
 

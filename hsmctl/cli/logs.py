@@ -8,6 +8,7 @@ from typing import TextIO
 
 from hsmctl.base.secret import redact
 from hsmctl.base.text_format import printable
+from hsmctl.cli.progress_line import LINE
 
 _PEM = r"(?s)-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)"
 _NAMED = (
@@ -25,6 +26,12 @@ class RedactingFormatter(logging.Formatter):
         return "\n".join(map(printable, redacted(super().format(record)).split("\n")))
 
 
+class _Handler(logging.StreamHandler[TextIO]):
+    def emit(self, record: logging.LogRecord) -> None:
+        with LINE.hidden():
+            super().emit(record)
+
+
 def redacted(text: str) -> str:
     """The text without known secrets, private keys, and the values after `password=`, `pin:` and similar names."""
     return re.sub(_NAMED, r"\1•••", re.sub(_PEM, r"-----BEGIN \1----- •••", redact(text)))
@@ -35,7 +42,7 @@ def configure(verbosity: int, stream: TextIO) -> None:
     root = logging.getLogger()
     for earlier in [handler for handler in root.handlers if isinstance(handler.formatter, RedactingFormatter)]:
         root.removeHandler(earlier)
-    handler = logging.StreamHandler(stream)
+    handler = _Handler(stream)
     handler.setFormatter(RedactingFormatter("%(levelname)s %(name)s: %(message)s"))
     root.addHandler(handler)
     root.setLevel(logging.WARNING)

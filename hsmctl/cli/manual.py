@@ -1,4 +1,4 @@
-"""The pages of the manual."""
+"""The pages of the manual: rendered and paged on a terminal, as they are stored in a pipe."""
 
 from __future__ import annotations
 
@@ -7,25 +7,33 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import ExitCode
+from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
+from hsmctl.cli.table import USUAL_WIDTH
 
-_PACKAGE = Path(__file__).parents[1]
-
-
-MANUAL = _PACKAGE / "manual"
+MANUAL = Path(__file__).parents[1] / "manual"
 
 
 def show_page(session: Session, name: str) -> int:
     """Print a page of the manual."""
-    return _write(session, (MANUAL / f"{name}.md").read_text())
+    text = (MANUAL / f"{name}.md").read_text(encoding="utf-8")
+    if session.out.stdout.isatty():
+        from hsmctl.cli.markdown_text import rendered
+
+        text = rendered(text, min(shutil.get_terminal_size().columns - 1, USUAL_WIDTH))
+    return show_text(session, text)
 
 
-def _write(session: Session, text: str) -> int:
-    """Print the text; on a terminal with fewer lines through a pager, as man does."""
-    lines = text.removesuffix("\n").split("\n")
-    if session.out.stdout.isatty() and len(lines) >= shutil.get_terminal_size().lines:
-        click.echo_via_pager(text)
+def show_text(session: Session, text: str) -> int:
+    """Print a text of hsmctl's own; on a terminal with fewer lines through a pager, as man does."""
+    LINE.end()
+    out = session.out
+    text = out.adapted(text.removesuffix("\n"))
+    if out.stdout.isatty() and text.count("\n") + 1 >= shutil.get_terminal_size().lines:
+        with alarm_paused():
+            click.echo_via_pager(text)
     else:
-        session.out.text(lines)
+        out.write(text)
     return ExitCode.OK

@@ -11,16 +11,19 @@ import json
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 from typing import BinaryIO, TextIO, TypeVar, assert_never
 
+import click
+
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.text_format import clipped, printable
+from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.view import Check, Level, Origin, Page, View
 
 T = TypeVar("T")
@@ -91,14 +94,14 @@ class Output:
             case Format.JUNIT:
                 from hsmctl.cli.junit_xml import junit_xml
 
-                self._write(junit_xml(view.name, _verdict(view, document), origin, now))
+                self.write(junit_xml(view.name, _verdict(view, document), origin, now))
             case Format.JSON | Format.JSONL if self.query is not None:
                 self._found(_compiled(self.query)(encoded(document)))
             case Format.JSON:
-                self._write(indented(envelope(view, document, origin, now, warnings)))
+                self.write(indented(envelope(view, document, origin, now, warnings)))
             case Format.JSONL:
                 for item in view.items(document):
-                    self._write(json.dumps(encoded(item)))
+                    self.write(json.dumps(encoded(item)))
             case Format.NAME:
                 self.text(view.names(document))
                 self._warn(warnings)
@@ -106,7 +109,7 @@ class Output:
                 self._table(view, document, now)
                 self._warn(warnings)
             case Format.CSV | Format.CYCLONEDX | Format.OCSF:
-                self._write(view.exports[self.format](document).removesuffix("\n"))
+                self.write(view.exports[self.format](document).removesuffix("\n"))
                 self._warn(warnings)
             case _:
                 assert_never(self.format)
@@ -127,7 +130,7 @@ class Output:
         """Write lines of text to standard output."""
         draw = self._drawing(self.stdout)
         for line in lines:
-            self._write(draw(line))
+            self.write(draw(line))
 
     def text_on_stderr(self, text: str) -> None:
         """Write several lines to standard error."""
@@ -148,8 +151,22 @@ class Output:
 
     def say(self, line: str) -> None:
         """Write one line to standard error."""
-        self.stderr.write(self._drawn(line, self.stderr) + "\n")
-        self.stderr.flush()
+        with LINE.hidden():
+            self.stderr.write(self._drawn(line, self.stderr) + "\n")
+            self.stderr.flush()
+
+    def progress(self, title: str) -> AbstractContextManager[None]:
+        """Show on a terminal what the work in this context is doing, whenever it is silent."""
+        if not self.interactive or self.environ.get("TERM", "dumb") == "dumb":
+            return nullcontext()
+        return LINE.shown(title, self.stderr, self._drawing(self.stderr))
+
+    def adapted(self, text: str) -> str:
+        """A text of hsmctl's own without the styles and characters that standard output does not support."""
+        from hsmctl.cli.terminal_text import ascii_only
+
+        text = text if self._has_colour(self.stdout) else click.unstyle(text)
+        return ascii_only(text) if _plain(self.stdout, self.environ) else text
 
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
         """Write the error in the chosen format; returns the exit code."""
@@ -180,9 +197,9 @@ class Output:
         """Write the result of a query: one document, or one element per line."""
         if self.format is Format.JSONL and isinstance(found, list):
             for item in found:
-                self._write(json.dumps(item))
+                self.write(json.dumps(item))
         else:
-            self._write(indented(found))
+            self.write(indented(found))
 
     def _table(self, view: View[T], document: T, now: datetime) -> None:
         """Write a table or details; if there is nothing to show, say so on standard error."""
@@ -199,13 +216,15 @@ class Output:
         """Write a Nagios line; `|` separates the performance data, so it cannot be part of the text."""
         line = f"{'LAB ' if lab else ''}{self.service} {level.name} - {says}".replace("|", "/")
         data = " ".join(f"{name}={value}" for name, value in figures.items())
-        self._write(self._drawn(f"{line} | {data}" if data else line, self.stdout))
+        self.write(self._drawn(f"{line} | {data}" if data else line, self.stdout))
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for warning in warnings:
             self.say(f"warning: {warning}")
 
-    def _write(self, line: str) -> None:
+    def write(self, line: str) -> None:
+        """Write a line to standard output as it is."""
+        LINE.end()
         try:
             self.stdout.write(line + "\n")
         except OSError as error:
@@ -222,9 +241,12 @@ class Output:
         """The line with the colours and characters that the stream supports."""
         return self._drawing(stream)(line)
 
+    def _has_colour(self, stream: TextIO) -> bool:
+        return self.colour and stream.isatty() and not self.environ.get("NO_COLOR")
+
     def _drawing(self, stream: TextIO) -> Callable[[str], str]:
         """A function that adapts lines to the stream; what the stream supports is determined once for all lines."""
-        coloured = self.colour and stream.isatty() and not self.environ.get("NO_COLOR")
+        coloured = self._has_colour(stream)
         plain = _plain(stream, self.environ)
         if not plain and not coloured:
             return _safe

@@ -7,6 +7,7 @@ import sys
 from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import Interrupted, UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.cli.progress_line import LINE
 
 AT_TERMINAL = "run the command at a terminal"
 
@@ -24,7 +25,7 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
     from getpass import getpass
 
     try:
-        with alarm_paused():
+        with alarm_paused(), LINE.hidden():
             typed = getpass(f"{prompt}: ", sys.stderr)
     except EOFError:
         typed = ""

@@ -7,6 +7,7 @@ The shared options can be typed before the noun or after the verb; if one is typ
 from __future__ import annotations
 
 import functools
+import os
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -208,7 +209,10 @@ def verb(
                 session.time_limit = cast("float | None", named["deadline"])
             names = (name for each in click.get_current_context().command.params for name in each.opts)
             session.passphrase_option = next((name for name in names if name.endswith("passphrase-file")), "")
-            with _whole_limit(session, usual_limit), checked_files(click.get_current_context(), session):
+            context = click.get_current_context()
+            is_quiet = repeats or ("-" in named.values() and os.isatty(0))  # the line would overwrite typed input
+            progress = nullcontext() if is_quiet else session.out.progress(context.command_path.partition(" ")[2])
+            with _whole_limit(session, usual_limit), checked_files(context, session), progress:
                 _name_clusters(session, command.params, named)
                 return function(session, *values, **named)
 

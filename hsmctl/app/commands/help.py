@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+import sys
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,14 +12,21 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings_values import nearest
-from hsmctl.cli.manual import _PACKAGE, MANUAL, _write, show_page
+from hsmctl.cli.manual import MANUAL, show_page, show_text
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
+from hsmctl.cli.table import wrapped
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 
-SCHEMAS = _PACKAGE / "schemas"
-_SCHEMA = "schema"
+SCHEMAS = MANUAL.parent / "schemas"
+_CHAPTERS = {
+    "Begin": ("installation", "first-look", "first-cluster", "configuration", "ui", "lab"),
+    "Daily work": ("sync", "verdicts", "net", "initialization", "changes", "keys", "users"),
+    "Monitoring": ("monitoring", "runbook", "fleets"),
+    "More": (),
+    "Reference": ("commands", "output", "environment", "limits", "figures", "maintaining"),
+}
+"""The order in which pages are listed; those that are not named here belong to "More"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +44,8 @@ class Topic:
 def noun(session: Session, topic: tuple[str, ...]) -> int:
     """Show a page of the manual, the help of a command, or the JSON schema of an answer.
 
-    Without a topic, list the pages. `help schema` lists the schemas.
+    Without a topic it lists the pages. A page is formatted and paged on a terminal, and plain Markdown in a pipe.
+    `help schema` lists the schemas.
     """
     match topic:
         case ():
@@ -44,10 +53,10 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
         case ("schema",):
             return session.show_local(SCHEMA_NAMES, schema_names(SCHEMAS))
         case ("schema", name):
-            return _write(session, schema(SCHEMAS, name))
+            return show_text(session, schema(SCHEMAS, name))
         case (name,) if name in (page.topic for page in topics(MANUAL)):
             return show_page(session, name)
-    return _write(session, _help_of_command(topic))
+    return show_text(session, _help_of_command(topic))
 
 
 def topics(folder: Path) -> tuple[Topic, ...]:
@@ -75,7 +84,7 @@ def schema(folder: Path, name: str) -> str:
 
 
 def _topic(path: Path) -> Topic:
-    title, _, text = path.read_text().partition("\n")
+    title, _, text = path.read_text(encoding="utf-8").partition("\n")
     paragraph = text.strip().partition("\n\n")[0]
     return Topic(topic=path.stem, title=title.removeprefix("#").strip(), says=" ".join(paragraph.split()))
 
@@ -98,12 +107,16 @@ def _help_of_command(words: Sequence[str]) -> str:
     return context.get_help()
 
 
-def _lines(found: tuple[Topic, ...], page: Page) -> list[str]:
-    columns: tuple[Column[Topic], ...] = (
-        Column(title="TOPIC", cell=lambda row: row.topic),
-        Column(title="CONTENT", cell=lambda row: re.sub(r"[`*]", "", row.says)),
-    )
-    return [*table(columns, found, wide=page.wide, width=page.width), "", "hsmctl help TOPIC shows a page."]
+def _lines(found: tuple[Topic, ...], page: Page) -> Iterator[str]:
+    says = {each.topic: re.sub(r"[`*]", "", each.says) for each in found}
+    others = [name for name in says if not any(name in names for names in _CHAPTERS.values())]
+    indent = max(map(len, says)) + 4
+    for chapter, names in _CHAPTERS.items():
+        yield f"{chapter}:"
+        for name in (each for each in names or others if each in says):
+            yield from wrapped(f"  {name}", says[name].split(), page.width or sys.maxsize, indent)
+        yield ""
+    yield "Read a page with: hsmctl help TOPIC"
 
 
 TOPICS: View[tuple[Topic, ...]] = View(

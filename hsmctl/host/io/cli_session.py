@@ -12,8 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import counted_of, printable
 from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, CliDialog, Reply
@@ -149,6 +150,7 @@ class CliSession:
             found = pages.take(self._conversation.ask(words + more))
             if found is None:
                 return tuple(map(read.reported_key, pages.entries.values())), pages.total
+            PROGRESS.debug("listed %s", counted_of(len(pages.entries), pages.total, "key"))
             token = found
 
     def reference_pem(self, reference: str) -> str:

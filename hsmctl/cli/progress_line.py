@@ -1,0 +1,103 @@
+"""One line on a terminal that shows what a silent command is doing and for how long; it is erased afterwards."""
+
+from __future__ import annotations
+
+import logging
+import os
+import termios
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from typing import TextIO
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.progress import PROGRESS
+from hsmctl.base.text_format import lasting
+
+_QUIET_SECONDS = 1.0
+"""How long a command must be silent before the line appears."""
+_REDRAW_SECONDS = 0.25
+_ERASE = "\r\x1b[K"
+
+
+class ProgressLine(logging.Handler):
+    """The line, drawn by a thread of its own. Whoever writes to the terminal or asks a question hides it first."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._turn = threading.RLock()
+        self._stream: TextIO | None = None
+        self._record: logging.LogRecord | None = None
+        self._hiding = 0
+        self._silent_since = 0.0
+        self._is_drawn = False
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Keep the newest message of `PROGRESS`."""
+        self._record = record
+
+    @contextmanager
+    def shown(self, title: str, stream: TextIO, adapted: Callable[[str], str]) -> Iterator[None]:
+        """Show the line on a terminal while the work in the context is silent; `adapted` adds colours."""
+        self._stream, self._record, self._silent_since = stream, None, time.monotonic()
+        PROGRESS.addHandler(self)
+        threading.Thread(target=self._run, args=(title, stream, adapted), daemon=True).start()
+        try:
+            yield
+        finally:
+            PROGRESS.removeHandler(self)
+            self.end()
+
+    @contextmanager
+    def hidden(self) -> Iterator[None]:
+        """Erase the line, and keep it away until the command is silent again."""
+        with self._turn:
+            self._hiding += 1
+            self._erase()
+        try:
+            yield
+        finally:
+            with self._turn:
+                self._hiding, self._silent_since = self._hiding - 1, time.monotonic()
+
+    def end(self) -> None:
+        """Erase the line for good."""
+        if self._stream is not None:
+            with self._turn:
+                self._erase()
+                self._stream = None
+
+    def _run(self, title: str, stream: TextIO, adapted: Callable[[str], str]) -> None:
+        began = time.monotonic()
+        while self._stream is stream:
+            time.sleep(_REDRAW_SECONDS)
+            with self._turn, suppress(OSError, ValueError, termios.error):  # the terminal may be gone
+                now = time.monotonic()
+                is_silent = not self._hiding and now - self._silent_since >= _QUIET_SECONDS
+                if self._stream is stream and is_silent and _is_free(stream):
+                    doing = f": {self._record.getMessage()}" if self._record else ""
+                    text = f"{Mark.PENDING.glyph} {title} ({lasting(timedelta(seconds=int(now - began)))}){doing}"
+                    width = os.get_terminal_size(stream.fileno()).columns or 80
+                    # The cursor returns to the start, so that the prompt of another program overwrites the line.
+                    stream.write(f"{_ERASE}{adapted(text[: width - 1])}\r")
+                    stream.flush()
+                    self._is_drawn = True
+
+    def _erase(self) -> None:
+        if self._is_drawn and self._stream is not None:
+            self._is_drawn = False
+            with suppress(OSError):
+                self._stream.write(_ERASE)
+                self._stream.flush()
+
+
+def _is_free(terminal: TextIO) -> bool:
+    """Whether the command is in the foreground, and no pager or password prompt has switched the echo off."""
+    descriptor = terminal.fileno()
+    return os.tcgetpgrp(descriptor) == os.getpgrp() and bool(termios.tcgetattr(descriptor)[3] & termios.ECHO)
+
+
+LINE = ProgressLine()
+"""A process has one terminal, so it has one line."""

@@ -1,0 +1,89 @@
+"""Tests what only a terminal gets: rendered pages of the manual, and the line that shows progress."""
+
+from __future__ import annotations
+
+import os
+import pty
+import re
+import subprocess
+import sys
+from contextlib import suppress
+
+import click
+import pytest
+from support.command_run import hsmctl
+from support.world import World
+
+from hsmctl.cli.manual import MANUAL
+from hsmctl.cli.markdown_text import rendered
+
+PAGE = """\
+# Title
+
+Some **bold** words and `a command` in a [page](sync.md).
+
+| Option | Meaning |
+|---|---|
+| `--replica` | compare only this HSM, token or cluster, and no other one |
+
+```console
+$ hsmctl --lab sync check --via lab-node --deep --require proved
+```
+"""
+SLOW_COMMAND = """\
+import fcntl, sys, termios, time
+from hsmctl.base.progress import PROGRESS
+from hsmctl.cli.output import Output
+fcntl.ioctl(2, termios.TIOCSCTTY, 0)
+out = Output(stdout=sys.stdout, stderr=sys.stderr, environ={"TERM": "xterm"}, colour=False)
+with out.progress("key list"):
+    PROGRESS.debug("2 of 3 answered")
+    sys.stdin.readline()
+    out.text(["answer"])
+"""
+
+
+def test_markdown_is_laid_out_between_words_and_commands_stay_whole() -> None:
+    assert click.unstyle(rendered(PAGE, 40)).splitlines() == [
+        *("Title", ""),
+        *("Some bold words and a command in a page", "(hsmctl help sync).", ""),
+        "Option     Meaning",
+        "---------  -----------------------------",
+        "--replica  compare only this HSM, token",
+        "           or cluster, and no other one",
+        "",
+        "    $ hsmctl --lab sync check --via lab-node --deep --require proved",
+    ]
+
+
+@pytest.mark.parametrize("columns", [24, 79])
+def test_no_word_of_a_page_is_cut_or_lost(columns: int) -> None:
+    source = (MANUAL / "limits.md").read_text()
+    shown = click.unstyle(rendered(source, columns))
+    assert set(re.findall(r"[A-Za-z]+", re.sub(r"```\w+|\]\(.*?\)", "", source))) <= {
+        *re.findall(r"[A-Za-z]+", shown),
+        *(word for head in re.findall(r"^\|(.*?)\|.*\n\|-", source, re.M) for word in head.split()),
+    }
+
+
+def test_a_page_is_rendered_only_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LINES", "1000")
+    assert hsmctl(World(), "help", "limits").out == (MANUAL / "limits.md").read_text()
+    assert hsmctl(World(), "help", "limits", terminal=True).out.startswith("\x1b[1mLimits")
+    assert hsmctl(World(), "help", "limits", "--no-color", terminal=True).out.startswith("Limits\n")
+
+
+def test_a_silent_command_shows_its_progress_and_erases_it_before_the_answer() -> None:
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-X", "utf8", "-c", SLOW_COMMAND]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=theirs, stderr=theirs, start_new_session=True
+    ) as child:
+        os.close(theirs)
+        seen = os.read(ours, 1000)
+        child.communicate(b"\n")
+    with suppress(OSError):
+        while part := os.read(ours, 1000):
+            seen += part
+    os.close(ours)
+    assert re.search(r"● key list \(\d+ ?s\): 2 of 3 answered\r\r\x1b\[Kanswer\r\n$", seen.decode())
