@@ -1,7 +1,7 @@
 """How fast the screens are, on a real pseudo-terminal: `scripts/bench ui` runs this.
 
 First frames are whole processes, ours against a bare Textual app in turn. Keys are timed from the byte that goes in to
-the first byte that comes out, in an app over a world in memory whose clock stands still, so that nothing else draws.
+the first byte that comes out, on a lab, and for the largest tables in an app over a world in memory.
 """
 
 import fcntl
@@ -38,8 +38,13 @@ def main() -> None:
     if len(sys.argv) == 2:
         child(sys.argv[1])
         return
-    first_frame()
+    with a_lab() as lab:
+        env = os.environ | {"TERM": "xterm-256color", "COLORTERM": "truecolor"} | lab
+        tabs(env)
+        subprocess.run([HSMCTL, "lab", "fault", "inject", "cloud-slow", "--seconds", "2"], check=True, env=env)
+        first_frame(env)
     for scene, what in (
+        ("overview", "overview of 32 HSMs with 16,666 keys and 32 problems (goal 16 ms)"),
         ("matrix", "matrix of 32 x 16,666 = 533,312 cells (goal 16 ms)"),
         ("keys", "key browser of 16,666 rows (goal 16 ms)"),
         ("hang", "matrix while an HSM hangs for 60 s and AWS throttles (goal 50 ms)"),
@@ -47,18 +52,48 @@ def main() -> None:
         keys(scene, what)
 
 
-def first_frame(pairs: int = 61) -> None:
-    """Whole processes from their start to the first frame's text, in turn."""
-    env = os.environ | {"TERM": "xterm-256color", "COLORTERM": "truecolor"}
+def tabs(env: dict[str, str]) -> None:
+    """Keys in every tab of a lab with 32 HSMs, and the CPU that the overview takes while nobody types."""
+    with terminal([HSMCTL, "ui"], env) as (pid, fd):
+        wait_for(fd, b"HEALTHY", 120)
+        idle(fd, 5)
+        began = cpu(pid)
+        idle(fd, 60)
+        print(f"idle for a minute, refreshing as in the lab: {(cpu(pid) - began) / 60:.1%} of a core (goal 2 %)")
+        os.write(fd, b"p")
+        for key, name in enumerate(("HSMs", "Keys", "Sync", "Network", "Users", "Backups", "Events"), 2):
+            os.write(fd, str(key).encode())
+            idle(fd, 8)
+            move = b"hh" if name == "Network" else b"jk"
+            report(f"{name}, 32 HSMs", [press(fd, move[count % 2 :][:1]) for count in range(PRESSES // 2)])
+        os.write(fd, b"q")
+        os.waitpid(pid, 0)
+
+
+def idle(fd: int, seconds: float) -> None:
+    """Read what is drawn for this time."""
+    end = time.monotonic() + seconds
+    while select.select([fd], [], [], max(0, end - time.monotonic()))[0]:
+        os.read(fd, 65_536)
+
+
+def report(what: str, times: list[float], more: str = "") -> None:
+    """Print the times of keys."""
+    times.sort()
+    p50, p95 = times[len(times) // 2], times[int(len(times) * 0.95)]
+    print(f"{what}: key to repaint p50 {p50 * 1000:.1f} ms, p95 {p95 * 1000:.1f} ms{more}")
+
+
+def first_frame(env: dict[str, str], pairs: int = 31) -> None:
+    """Whole processes from their start to the last known state, in turn, while AWS answers after 2 s."""
     ours, bare = [HSMCTL, "ui"], [PYTHON, "-c", BARE]
-    with a_lab() as lab:
-        taken = [(until(ours, env | lab, b"fleet"), until(bare, env, b"fleet")) for _ in range(pairs)][1:]
+    taken = [(until(ours, env, b"HEALTHY"), until(bare, env, b"fleet")) for _ in range(pairs)][1:]
     for what, index in (("wall", 0), ("CPU", 1)):
         ratio = statistics.median(our[index] / their[index] for our, their in taken)
         our, their = (statistics.median(column[index] for column in columns) for columns in zip(*taken, strict=True))
         print(
             f"first frame, {what}: {our * 1000:.0f} ms, bare Textual: {their * 1000:.0f} ms, "
-            f"ratio {ratio:.2f} (goal 1.2)"
+            f"ratio {ratio:.2f} (goal 1.5)"
         )
 
 
@@ -70,15 +105,12 @@ def keys(scene: str, what: str) -> None:
     ):
         wait_for(fd, b"READY", 120)
         began = cpu(pid)
-        times = [press(fd, b"j" if count % 40 < 30 else b"k") for count in range(PRESSES)]
+        times = [
+            press(fd, b"j" if count % 40 < (20 if scene == "overview" else 30) else b"k") for count in range(PRESSES)
+        ]
         each = (cpu(pid) - began) / PRESSES
         memory = int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
-    times.sort()
-    p50, p95 = times[len(times) // 2], times[int(len(times) * 0.95)]
-    print(
-        f"{what}: key to repaint p50 {p50 * 1000:.1f} ms, p95 {p95 * 1000:.1f} ms "
-        f"worst {times[-1] * 1000:.1f} ms; {each * 1000:.1f} ms of CPU a key, {memory:.0f} MiB"
-    )
+    report(what, times, f"; {each * 1000:.1f} ms of CPU a key, {memory:.0f} MiB")
 
 
 def until(command: list[str], env: dict[str, str], marker: bytes) -> tuple[float, float]:
@@ -132,13 +164,13 @@ def terminal(command: list[str], env: dict[str, str]) -> Iterator[tuple[int, int
 
 @contextmanager
 def a_lab() -> Iterator[dict[str, str]]:
-    """A small lab, because the first frame must not wait for it either."""
+    """A lab of 32 HSMs."""
     import tempfile
 
     with tempfile.TemporaryDirectory(prefix="hsmctl-bench-") as folder:
         home = {"HSMCTL_LAB_HOME": f"{folder}/lab", "HSMCTL_STATE_HOME": f"{folder}/state", "HSMCTL_CONTEXT": "lab"}
         env = os.environ | home
-        command = [HSMCTL, "lab", "up", "--hsms", "1", "--seed-keys", "0"]
+        command = [HSMCTL, "lab", "up", "--hsms", "32"]
         subprocess.run(command, check=True, env=env, capture_output=True)
         try:
             yield home
@@ -171,11 +203,11 @@ def child(scene: str) -> None:
                 await until_true(lambda: answered(self.session.fleet.checks[CLUSTER]) == many - 1)
             else:
                 await until_true(lambda: not self.session.fleet.checks[CLUSTER].running)
-            self.go("key" if scene == "keys" else "sync", self.session.fleet.cluster(CLUSTER))
+            self.go({"keys": "key", "overview": "overview"}.get(scene, "sync"), self.session.fleet.cluster(CLUSTER))
             await until_true(lambda: isinstance(self.screen, BaseScreen) and len(self.screen.table.rows.items) > 0)
-            if scene != "keys":
+            if scene in ("matrix", "hang"):
                 self.screen.action_all()
-            await until_true(lambda: self.screen.table.counts[0] > 900)
+            await until_true(lambda: self.screen.table.counts[0] > (9 if scene == "overview" else 900))
             os.write(2, b"\x1b]0;READY\x07")  # the title of the terminal
 
     def answered(check) -> int:  # noqa: ANN001 - a Check
@@ -187,7 +219,7 @@ def child(scene: str) -> None:
         while not holds():  # noqa: ASYNC110 - what is waited for are many things
             await asyncio.sleep(0.1)
 
-    Scene(world.hsmctl(), every=3_600.0, handles_signals=True).run()
+    Scene(world.hsmctl(), every=3_600.0, handles_signals=True, start_on="").run()
 
 
 def world_of(scene: str):  # noqa: ANN201 - a World of the tests, and how many HSMs it has

@@ -1,0 +1,58 @@
+"""Tabs, the names of screens, and the contrast of our themes."""
+
+from __future__ import annotations
+
+import pytest
+from hsmctl.screens.widgets.theme import THEMES, mixed_colours
+from support.screens.stage import opened
+from textual.color import Color
+
+
+async def test_digits_and_habitual_names_open_the_screens():
+    async with opened() as stage:
+        for key, noun in zip("12730", ("overview", "cluster", "backups", "key", "fleet"), strict=True):
+            await stage.press(key)
+            await stage.shows(noun)
+        for line, noun in (("hsms", "cluster"), ("init", "ceremony"), ("events", "timeline"), ("clusters", "fleet")):
+            await stage.enter(line)
+            await stage.shows(noun)
+        await stage.enter("ctx")
+        await stage.sees("contexts: none")
+
+
+async def test_tabs_that_do_not_fit_move_to_more():
+    async with opened() as stage:
+        await stage.press("1")
+        await stage.sees_line("6 Users", "9 More")
+        await stage.misses("7 Backups")
+        await stage.press("9")
+        await stage.sees_line("7", "Backups", "list a cluster's backups")
+        await stage.press("escape")
+        await stage.pilot.resize_terminal(120, 40)
+        await stage.sees_line("7 Backups", "8 Events", "9 More")
+
+
+async def test_a_tab_keeps_its_cursor():
+    async with opened() as stage:
+        await stage.press("2")
+        await stage.press("down")
+        selected = stage.app.current_screen.selected_id
+        await stage.press("1", "2")
+        assert (stage.app.current_screen.selected_id, stage.app.current_screen.table.cursor) == (selected, 1)
+
+
+def _luminance(colour):
+    """As WCAG 2 defines it."""
+    parts = (each / 255 for each in Color.parse(colour).rgb)
+    red, green, blue = (each / 12.92 if each <= 0.04045 else ((each + 0.055) / 1.055) ** 2.4 for each in parts)
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue
+
+
+@pytest.mark.parametrize("theme", THEMES, ids=lambda theme: theme.name)
+def test_every_text_has_enough_contrast_on_every_background(theme):
+    colours = theme.to_color_system().generate()
+    colours |= mixed_colours(theme, colours)
+    for text in ("foreground", "muted", "primary", "accent", "success", "warning", "error"):
+        for ground in ("background", "surface", "panel", "row-cursor", "good-tint", "warn-tint", "bad-tint"):
+            darker, lighter = sorted(_luminance(colours[each]) for each in (text, ground))
+            assert (lighter + 0.05) / (darker + 0.05) >= 4.5, (text, ground)

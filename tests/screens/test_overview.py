@@ -1,0 +1,93 @@
+"""The overview gives the verdict, the HSM and the fix, and never calls unread things healthy."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from threading import Event
+
+import pytest
+from support.screens.stage import NEVER, staged
+from support.world import CLUSTER, HSMS, World, hsm, three_hsms
+from support.world_faults import FAULTS, healthy
+
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.settings import ContextKind
+
+
+def started(world, size=(120, 40), *, context=None, folder=None, **options):
+    connection = world.hsmctl(context, **({"folder": folder} if folder else {}))
+    return staged(connection, size, start_on="overview", every=NEVER, **options)
+
+
+async def test_the_only_cluster_opens_by_itself_and_is_healthy():
+    async with started(World()) as stage:
+        await stage.sees_line("✓ HEALTHY", "No problems found on 3 HSMs in 3 AZs", CLUSTER)
+        await stage.sees_line("eu-central-1a", "eu-central-1b", "eu-central-1c")
+        await stage.sees_line("Latest", "4 h ago")
+        await stage.sees_line("HSMs", "3 of 28")
+        await stage.misses("Problems (")
+        await stage.press("escape")
+        await stage.shows("fleet")
+
+
+async def test_a_missing_key_is_named_with_its_hsm_and_f_blocks_deletions(tmp_path):
+    world = healthy()
+    FAULTS["key-missing"](world)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
+        await stage.shows("overview")
+        await stage.press("c")
+        await stage.sees_line("× NOT IN SYNC", "1 key is missing on 1 of 3 HSMs")
+        await stage.sees("is missing, probably on", "4 Sync ×", " f  Block deletions")
+        await stage.press("f")
+        await stage.until(lambda: CLUSTER in stage.app.session.fleet.holds, "the hold")
+
+
+async def test_keys_that_were_not_checked_are_not_healthy():
+    world = healthy()
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
+        await stage.sees("? NOT CHECKED", "? Key sync", "Press c")
+        await stage.sees_line("keys not checked", "read-only")
+
+
+async def test_when_aws_stops_answering_the_verdict_is_unknown():
+    world = World()
+    async with started(world) as stage:
+        await stage.sees("HEALTHY")
+        world.plane.error = Unreachable("DescribeClusters", "throttled", "try again")
+        await stage.press("r")
+        await stage.sees("? UNKNOWN", "may be outdated", HSMS[0])
+
+
+@pytest.mark.parametrize("size", [(80, 24), (120, 40), (200, 60)])
+async def test_one_sick_hsm_of_32_is_named_at_every_size(size):
+    world = World()
+    many = tuple(hsm(f"hsm-{n:011d}", f"eu-central-1{'abc'[n % 3]}", f"127.16.0.{n}") for n in range(32))
+    world.plane.held = {CLUSTER: replace(three_hsms(), hsms=many)}
+    world.tokens.held = {each.hsm_id: list(world.keys) for each in many}
+    world.estate.sick = {many[31].hsm_id}
+    async with started(world, size) as stage:
+        await stage.sees("× CRITICAL", "Problems (1)", "Capacity", "Recent events")
+        assert stage.text.count(many[31].hsm_id) >= 2, "in its zone, and as a problem"
+
+
+async def test_the_next_start_shows_the_last_known_state_with_its_age_until_aws_answers(tmp_path):
+    world, go = World(), Event()
+    async with started(world, folder=tmp_path) as stage:
+        await stage.sees("HEALTHY")
+    world.clock.sleep(timedelta(hours=2).total_seconds())
+    clusters = world.plane.clusters
+    world.plane.clusters = lambda ids=(): (go.wait(10), clusters(ids))[1]
+    async with started(world, folder=tmp_path, settled=False) as stage:
+        await stage.sees("LAST KNOWN", "2 h ago", "eu-central-1a  1 HSM")
+        go.set()
+        await stage.shows("overview")
+
+
+async def test_a_damaged_file_of_the_last_state_is_ignored(tmp_path):
+    async with started(World(), folder=tmp_path) as stage:
+        await stage.sees("HEALTHY")
+    (saved,) = tmp_path.glob("ui-last-*.json")
+    saved.write_text('[1, [["x"]]]')
+    async with started(World(), folder=tmp_path) as stage:
+        await stage.sees("HEALTHY")
