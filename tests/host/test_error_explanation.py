@@ -15,6 +15,9 @@ from hsmctl.token.rules.return_values import NAMES, meaning
         ("CKR_PIN_LOCKED", "CKR_PIN_LOCKED (0x0A4)"),
         ("0xa4", "CKR_PIN_LOCKED (0x0A4)"),
         ("C_Login failed with rv = 164", "CKR_PIN_LOCKED (0x0A4)"),
+        ('"key-reference": "0x0000000000000021"\nslot 0 (0x1)\nrv = CKR_PIN_LOCKED (0xa4)', "CKR_PIN_LOCKED (0x0A4)"),
+        ("open_session: PKCS#11 C_Login on slot 1 failed with return value 164.", "CKR_PIN_LOCKED (0x0A4)"),
+        ("sun.security.pkcs11.wrapper.PKCS11Exception: 0x000000A4", "CKR_PIN_LOCKED (0x0A4)"),
         ("6", "CKR_FUNCTION_FAILED (0x006)"),
         ("0x80000001", "CKR_VENDOR_DEFINED + 0x1"),
     ],
@@ -29,6 +32,24 @@ def test_a_return_value_by_name_and_by_number(text: str, found: str) -> None:
 @pytest.mark.parametrize("text", ["", "all is well", "0x999", "exit 6 of 32 tests", "CKR_NO_SUCH_THING", "12345"])
 def test_what_is_unknown_has_no_explanation(text: str) -> None:
     assert explain(text) == ()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("0x0000000000000021", "Using slot 0 with a present token (0x1)", "C_FindObjects returned 3 objects"),
+        *("0x80090016", "SignTool Error: SignerSign() failed. (-2146893802/0x80090016)", "error 0x80070005"),
+        *("0x80004005", "0xC0000005", "Windows error code 0x5", "the script returned 1", "mechanism 0x80001087"),
+    ],
+)
+def test_other_numbers_are_no_return_values(text: str) -> None:
+    assert explain(text) == ()
+
+
+def test_an_error_of_the_java_provider_is_explained_once() -> None:
+    said = "Incorrect credentials are passed for this operation: Incorrect authentication credentials."
+    (explained,) = explain(f"com.amazonaws.cloudhsm.jce.jni.exception.FailedLoginException: {said}")
+    assert (explained.source, "password" in explained.means) == ("java", True)
 
 
 def test_a_log_line_with_two_things_in_it() -> None:

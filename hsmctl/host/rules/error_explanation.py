@@ -1,4 +1,4 @@
-"""Explanations of errors: PKCS#11 return values by name or number, cloudhsm-cli messages, SDK log lines.
+"""Explanations of errors: PKCS#11 return values by name or number, messages of cloudhsm-cli, the SDK and Java.
 
 Only texts in the catalogues are explained; nothing is guessed.
 """
@@ -11,13 +11,29 @@ from dataclasses import dataclass
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.host.rules.cli_messages import known
+from hsmctl.host.rules.java_messages import JAVA_MESSAGES
 from hsmctl.token.rules.return_values import NAMES, VENDOR_DEFINED, meaning
 
 _NUMBERS = {name: number for number, name in NAMES.items()}
 _NAME = re.compile(r"\bCKR_[A-Z0-9_]+\b")
-_HEX = re.compile(r"\b0x[0-9a-fA-F]{1,16}\b")
-_BARE = re.compile(r"\d{1,10}")
-_WRAPPED = re.compile(r"\b(?:rv|ret|error code|returned|failed with)\b\D{0,4}(\d{1,10})\b", re.IGNORECASE)
+_NUMBER = r"(0x[0-9a-f]{1,16}|[0-9]{1,10})\b"
+_ALONE = re.compile(r"0x[0-9a-f]{1,8}|[0-9]{1,10}", re.IGNORECASE)
+"""A key-reference has 16 digits."""
+_AFTER_WORD = re.compile(
+    r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|returned|failed with|failed|error|PKCS11Exception"
+    rf"|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
+    re.IGNORECASE,
+)
+_PKCS11 = re.compile(r"\bC_[A-Z]|(?i:pkcs ?#?11|cryptoki|\b(?:ck_)?rv\b|\bckr\b)")
+_OTHER_CODES = re.compile(
+    r"\b(?:HRESULT|NTE_|NCrypt|BCrypt|CertUtil|SignTool|WIN32|Windows|GetLastError|errno|exit)", re.IGNORECASE
+)
+_WINDOWS = (
+    range(0x8000_4001, 0x8000_4006),
+    range(0x8000_FFFF, 0x8100_0000),
+    range(0xC000_0000, 0xC100_0000),
+)
+"""HRESULT and NTSTATUS values, which lie in the range that PKCS#11 leaves to vendors."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,7 +43,7 @@ class Explanation:
     found: str
     """The part that was recognized."""
     source: str
-    """Where such a text comes from: pkcs11, cloudhsm-cli, sdk log or kms."""
+    """Where such a text comes from: pkcs11, cloudhsm-cli, sdk log, java or kms."""
     means: str
     next: str
     page: str
@@ -40,7 +56,19 @@ def explain(text: str) -> tuple[Explanation, ...]:
         Explanation(found=entry.text, source=entry.where, means=entry.means, next=entry.next, page=entry.page)
         for entry in known(text)
     )
-    return (*said, *_key_store_errors(text), *map(_return_value, dict.fromkeys(_return_values(text))))
+    return (
+        *said,
+        *_java_errors(text),
+        *_key_store_errors(text),
+        *map(_return_value, dict.fromkeys(_return_values(text))),
+    )
+
+
+def _java_errors(text: str) -> Iterator[Explanation]:
+    folded = text.casefold()
+    for entry in JAVA_MESSAGES:
+        if found := next((each for each in entry.texts if each.casefold() in folded), None):
+            yield Explanation(found=found, source="java", means=entry.means, next=entry.next, page=entry.page)
 
 
 def _key_store_errors(text: str) -> Iterator[Explanation]:
@@ -51,14 +79,24 @@ def _key_store_errors(text: str) -> Iterator[Explanation]:
 
 
 def _return_values(text: str) -> Iterator[str]:
-    """The names of the return values in a text. A number counts only if it stands alone or follows a word like `rv`."""
+    """The names of the return values in a text."""
     yield from (found for found in _NAME.findall(text) if found in _NUMBERS)
-    numbers = [int(found, 16) for found in _HEX.findall(text)]
-    numbers += [int(found) for found in _WRAPPED.findall(text)]
-    if _BARE.fullmatch(text.strip()):
-        numbers.append(int(text))
+    numbers = [int(found, 16 if "x" in found.lower() else 10) for found in _numbers(text)]
     yield from (NAMES[number] for number in numbers if number in NAMES)
     yield from (f"CKR_VENDOR_DEFINED + 0x{number - VENDOR_DEFINED:X}" for number in numbers if _is_vendor(number))
+
+
+def _numbers(text: str) -> Iterator[str]:
+    """The numbers that stand alone or follow a word like `rv`; a decimal one only in a line about PKCS#11."""
+    words = text.split(maxsplit=20)
+    if all(map(_ALONE.fullmatch, words)):
+        yield from words
+    for line in text.splitlines():
+        for word, number in _AFTER_WORD.findall(line):
+            about_pkcs11, foreign = _PKCS11.search(line), _OTHER_CODES.search(line)
+            decimal_counts = about_pkcs11 and not foreign and word.lower() != "failed"
+            if (about_pkcs11 or not foreign) if "x" in number.lower() else decimal_counts:
+                yield number
 
 
 def _return_value(name: str) -> Explanation:
@@ -69,4 +107,4 @@ def _return_value(name: str) -> Explanation:
 
 
 def _is_vendor(number: int) -> bool:
-    return VENDOR_DEFINED <= number < 2 * VENDOR_DEFINED
+    return VENDOR_DEFINED <= number < 2 * VENDOR_DEFINED and not any(number in each for each in _WINDOWS)

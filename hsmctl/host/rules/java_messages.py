@@ -1,0 +1,93 @@
+"""The catalogue of errors of AWS's JCE provider, as Java programs print them: meaning and next step."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class JavaMessage(NamedTuple):
+    """A known error."""
+
+    texts: tuple[str, ...]
+    """Any of these fragments names it, ignoring case."""
+    means: str
+    next: str
+    page: str = "measured"
+    """The page of the user guide; `measured` if only users have reported the text."""
+
+
+_PACKAGE = "cloudhsm.jce.jni.exception"
+JAVA_MESSAGES = (
+    JavaMessage(
+        (
+            f"{_PACKAGE}.FailedLoginException",
+            "Incorrect credentials are passed",
+            "Incorrect authentication credentials",
+        ),
+        "the user name or password is wrong; every retry counts towards locking the user",
+        "stop the program, and correct HSM_USER and HSM_PASSWORD; system properties override the environment",
+    ),
+    JavaMessage(
+        (f"{_PACKAGE}.AccountLockedException",),
+        "the user is locked after too many wrong passwords",
+        "stop every program that has the wrong password; then an admin sets a new password, which unlocks the user",
+        "java-lib-javadocs_5",
+    ),
+    JavaMessage(
+        ("AccountAlreadyLoggedInException",),
+        "the provider is logged in already, for example with HSM_USER and HSM_PASSWORD",
+        "log in only once: in the code, or with these variables",
+        "java-lib-javadocs_5",
+    ),
+    JavaMessage(
+        (f"{_PACKAGE}.AuthenticationException", "AccountAlreadyLoggedOutException"),
+        "the provider is not logged in as a user who may do this",
+        "set HSM_USER and HSM_PASSWORD to those of a crypto user, or log in before the first operation",
+        "java-lib-javadocs_5",
+    ),
+    JavaMessage(
+        ("Provider connection was lost", "Communication with the device was lost"),
+        "the provider lost its connection to the HSMs; it has also been reported for programs that did not log in",
+        "check that HSM_USER and HSM_PASSWORD are set, then: hsmctl net probe",
+    ),
+    JavaMessage(
+        ("could not queue the request",),
+        "the HSM is busy and has throttled the request",
+        "retry after a pause, spread the load, or add an HSM",
+        "troubleshoot-hsm-throttling",
+    ),
+    JavaMessage(
+        ("ProviderInitializationException",),
+        "the provider could not start; it has its own configuration, cloudhsm-jce.cfg",
+        "hsmctl client check",
+        "java-lib-javadocs_5",
+    ),
+    JavaMessage(
+        (f"{_PACKAGE}.KeyUsageException",),
+        "the key may not be used for this operation",
+        "compare the key's attributes, such as sign or decrypt, with the operation",
+        "java-lib-javadocs_5",
+    ),
+    JavaMessage(
+        ("AddAttributeException",),
+        "a key attribute was set twice, or its value has the wrong type",
+        "correct the program's KeyAttributesMap",
+        "java-lib-javadocs_5",
+    ),
+    JavaMessage(
+        ("JCE cannot authenticate the provider CloudHSM",),
+        "Oracle's JDK accepts only signed providers, and repacking AWS's jar removes its signature",
+        "put /opt/cloudhsm/java/* on the class path instead of packing it into the program's jar",
+    ),
+    JavaMessage(
+        ("CloudHSM not found", "no such provider: CloudHSM"),
+        "Java has not registered the provider, or could not create its key store; a line 'Caused by' says why",
+        "add CloudHsmProvider to java.security, and /opt/cloudhsm/java/* to the class path",
+    ),
+    JavaMessage(
+        ("ClassNotFoundException: com.amazonaws.cloudhsm", "NoClassDefFoundError: com/amazonaws/cloudhsm"),
+        "the provider's jar is not on the class path",
+        "install cloudhsm-jce, and add /opt/cloudhsm/java/* to the class path",
+        "java-library-install_5",
+    ),
+)
