@@ -119,6 +119,15 @@ def test_a_file_is_replaced_in_one_step_and_readable_for_everyone(tmp_path: Path
     assert list(tmp_path.iterdir()) == [place]
 
 
+@pytest.mark.parametrize("region", ["us-east-1", "eu-west-1"])
+def test_no_series_is_in_two_files_of_a_folder(tmp_path: Path, region: str) -> None:
+    for name, where in (("a", "us-east-1"), ("b", region)) * 2:
+        collected = MetricsCollection(places=(RegionMetrics(labels={"region": where}),), at=NOW)
+        write_file(tmp_path / f"{name}.prom", families(collected, NOW))
+        lines = [line for file in tmp_path.iterdir() for line in file.read_text().splitlines() if line[0] != "#"]
+        assert len({line.rpartition(" ")[0] for line in lines}) == len(lines)
+
+
 def test_an_unusable_file_or_address_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError):
         write_file(tmp_path / "missing" / "hsmctl.prom", ())

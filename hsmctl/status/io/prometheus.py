@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.status.probes import WAITING, Probes
-from hsmctl.status.rules.metrics import MetricFamily
+from hsmctl.status.rules.metrics import MetricFamily, apart_from
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry, Metric
@@ -47,11 +49,27 @@ def serving(
 def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
     """Write a file that everyone can read, in one step; returns the number of series.
 
+    The node exporter serves a series only once, so those that other files in the folder could have get a label.
+
     Raises:
         UsageError: the file cannot be written.
     """
+    if others := list(_regions_beside(path)):
+        families = apart_from(families, path.name, others)
     write_output(path, METRICS_FILE, _exposition(families))
     return sum(len(family.samples) for family in families)
+
+
+def _regions_beside(path: Path) -> Iterator[Mapping[str, str]]:
+    """The labels of each region in the other metrics files of a folder."""
+    from prometheus_client.parser import text_string_to_metric_families
+
+    with suppress(OSError):
+        for other in (each for each in path.parent.glob("*.prom") if each.name != path.name and each.is_file()):
+            with suppress(OSError, UsageError, ValueError):  # the node exporter cannot read it either
+                lines = re.findall(r"^hsmctl_place_read\{.*", read_text(other, LARGEST_DOCUMENT), re.MULTILINE)
+                for family in text_string_to_metric_families("\n".join(lines)):
+                    yield from (sample.labels for sample in family.samples)
 
 
 class _Collector:

@@ -6,7 +6,7 @@ Levels are 0 ok, 1 warning, 2 critical, 3 unknown. An unknown number has no seri
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from hsmctl.base.evidence import Grade
@@ -103,6 +103,20 @@ def finding_families(places: Sequence[RegionMetrics]) -> tuple[MetricFamily, ...
     return tuple(
         each for each in (levels, _family("hsmctl_unfinished_work", says, _unfinished(places))) if each.samples
     )
+
+
+def apart_from(own: Sequence[MetricFamily], file: str, others: Sequence[Mapping[str, str]]) -> list[MetricFamily]:
+    """The metrics of a file beside others, which have the regions with these labels.
+
+    The label `file` is added to the series about collecting, and to those of a region that another file has too.
+    """
+    regions = [{name: value for name, value in each.items() if name != "file"} for each in others]
+
+    def labelled(labels: Mapping[str, str]) -> Mapping[str, str]:
+        shared = not labels or any(region.items() <= labels.items() for region in regions)
+        return {**labels, "file": printable(file)} if shared else labels
+
+    return [replace(each, samples=tuple((labelled(labels), value) for labels, value in each.samples)) for each in own]
 
 
 def _collecting(collected: MetricsCollection, now: datetime) -> Iterator[MetricFamily]:
