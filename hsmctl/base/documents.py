@@ -11,6 +11,14 @@ from hsmctl.base.text_file import lookalike
 
 _LONG_KEY = re.compile(r"""^[ \t\[]*(?:[\w"'-]+[ \t]*\.[ \t]*){20}""", re.MULTILINE)
 """A key with more than 20 parts; `tomllib` takes minutes for one with thousands."""
+_FAULTS = {
+    r"missing \d+ required .*?('\w+')": r"an entry has no member \1",
+    r"unexpected keyword argument ('\w+')": r"an entry has the unknown member \1",
+    r"indices must be|not subscriptable|must be a mapping|has no attribute": "something else stands for an object",
+    r"not iterable": "something else stands for a list",
+    r"fromisoformat": "a time is not text",
+}
+"""What Python says about values of the wrong type, in the words of JSON."""
 
 
 def toml_document(text: str, name: str, number: Callable[[str], object] = float) -> dict[str, Any]:
@@ -49,10 +57,18 @@ def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may
         return json.loads(text)
     except RecursionError:
         raise ValueError("nested too deeply") from None
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise ValueError(f"line {line} is not UTF-8: byte 0x{error.object[error.start]:02x}") from None
 
 
 def reading_fault(error: Exception) -> str:
     """Why a JSON document could not be read as the expected values."""
     if isinstance(error, KeyError):
         return f"it has no member {error}"
-    return str(error) if isinstance(error, ValueError) else "a member has an invalid value"
+    if isinstance(error, ValueError):
+        return str(error)
+    for pattern, fault in _FAULTS.items():
+        if found := re.search(pattern, str(error)):
+            return found.expand(fault)
+    return "a member has an invalid value"

@@ -36,7 +36,7 @@ class FileBundles:
             Conflict: a newer hsmctl wrote it.
         """
         try:
-            return parse_bundle(read_text(Path(path)))
+            return parse_bundle(read_text(Path(path)), path)
         except OSError as error:
             raise UsageError(path, error.strerror or str(error), "give the file that --bundle wrote") from error
 

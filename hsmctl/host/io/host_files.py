@@ -11,7 +11,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import usual_address
 from hsmctl.base.clock import Clock
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
@@ -95,7 +95,9 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
         raw = json_document(text)
         clusters = tuple(_cluster(entry["cluster"]) for entry in raw["clusters"])
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise Conflict(path, "not a valid configuration file", "run the configure tool again") from error
+        raise Conflict(
+            path, f"not a valid configuration file: {reading_fault(error)}", "run the configure tool again"
+        ) from error
     modes = [_retry(raw), *(_retry(entry["cluster"]) for entry in raw["clusters"])]
     return ClientConfiguration(clusters=clusters, retry_mode=next(filter(None, modes), ""))
 

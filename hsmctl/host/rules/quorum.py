@@ -139,7 +139,7 @@ def bundle_text(bundle: ApprovalBundle) -> str:
     )
 
 
-def parse_bundle(text: str) -> ApprovalBundle:
+def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
     """Parse a bundle file.
 
     Raises:
@@ -156,14 +156,12 @@ def parse_bundle(text: str) -> ApprovalBundle:
         found = ApprovalBundle(needs=int(raw["needs"]), expires_at=expires, token=token, approvers=able, **words)
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise UsageError(
-            "the bundle",
+            name,
             f"it is not a file that --bundle wrote: {reading_fault(error)}",
             "ask the requester for the file again",
         ) from error
     if version > BUNDLE_VERSION:
-        raise Conflict(
-            "the bundle", f"its format is {version}; this hsmctl reads up to {BUNDLE_VERSION}", "update hsmctl"
-        )
+        raise Conflict(name, f"its format is {version}; this hsmctl reads up to {BUNDLE_VERSION}", "update hsmctl")
     return found
 
 

@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.pem import pem_blocks
 from hsmctl.cli.verb import typed
+from hsmctl.key.io.file_formats import file_parts
 from hsmctl.token.rules.algorithms import PIECE, at_most
 
 _KEY_FILE_LIMIT = 256 * 1024
@@ -24,7 +26,7 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
     """Read a whole file, or standard input for `-`.
 
     Raises:
-        UsageError: The content is longer than the limit.
+        UsageError: The content is longer than the limit, or damaged.
         Conflict, Unreachable: As in `read_parts`.
     """
     data = at_most(read_parts(path, seconds), _KEY_FILE_LIMIT)
@@ -32,7 +34,18 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
         raise UsageError(
             f"{what} {path}", f"it is longer than {_KEY_FILE_LIMIT:,} bytes", "check that it is the right file"
         )
+    if path != "-":
+        _check_whole(data, path, what)
     return data
+
+
+def _check_whole(data: bytes, path: str, what: str) -> None:
+    """The parsers that follow do not know the name of the file."""
+    if b"-----BEGIN " in data and not data.lstrip().startswith((b"{", b"[")):
+        pem_blocks(data, path)
+    if what in ("certificate", "request") and not file_parts(data):
+        why = "the file is not PEM or complete DER" if data else "the file is empty"
+        raise UsageError(f"cannot read the {what} {path}", why, "check that it is the right file, and copy it again")
 
 
 def read_parts(path: str, seconds: float) -> Iterator[bytes]:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject, UnreadKind
@@ -21,18 +21,27 @@ def read_snapshot(path: Path) -> PostureSnapshot:
         UsageError: the file cannot be read, or is no snapshot.
     """
     try:
-        document = json.loads(read_text(path, LARGEST_DOCUMENT))
+        document = json_document(read_text(path, LARGEST_DOCUMENT))
         if document["schema"] != f"hsmctl/{SCHEMA}":
             raise UsageError(str(path), f"it holds {document['schema']}", "hsmctl posture snapshot --out FILE")
         return _parsed(document["data"])
     except OSError as error:
         raise UsageError(str(path), error.strerror or str(error), "hsmctl posture snapshot --out FILE") from error
-    except (ValueError, KeyError, TypeError, RecursionError) as error:
-        why = f"not a snapshot of hsmctl: {type(error).__name__}"
+    except (ValueError, KeyError, TypeError) as error:
+        why = f"not a snapshot of hsmctl: {reading_fault(error)}"
         raise UsageError(str(path), why, "hsmctl posture snapshot --out FILE") from error
 
 
 def _parsed(data: dict[str, Any]) -> PostureSnapshot:
+    for number, each in enumerate(data["objects"], 1):
+        named = isinstance(each["values"], dict) and (
+            each["kind"],
+            each["name"],
+            each["scope"],
+            *each["values"].values(),
+        )
+        if not named or not all(isinstance(value, str) for value in named):
+            raise ValueError(f"object {number} has a value that is not text")
     return PostureSnapshot(
         account=data["account"],
         region=data["region"],

@@ -9,7 +9,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError, explained
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import check_outputs, write_output
@@ -48,8 +48,16 @@ class SignedManifest:
         """
         key = signer or Path(f"{file}.pem")
         found = cls(_read(file), _read(Path(f"{file}.sig")), decoded(_read(key), str(key)))
-        if not signed_by(found.public_key, found.signature, found.data):
-            raise Conflict(str(file), "it was changed, or signed with another key", "use an unchanged copy")
+        try:
+            signed = signed_by(found.public_key, found.signature, found.data)
+        except UsageError as error:
+            raise UsageError(str(key), error.why, _HINT) from error
+        if not found.signature:
+            raise Conflict(f"{file}.sig", "the file is empty", "use an unchanged copy")
+        if not signed:
+            raise Conflict(
+                str(file), f"it was changed, or signed with another key{_damage(found.data)}", "use an unchanged copy"
+            )
         return found
 
     @property
@@ -93,7 +101,15 @@ def read_manifest(file: Path, digest: str) -> Manifest:
             raise UsageError(str(file), f"its format is not {_FORMAT}", "update hsmctl")
         return _manifest(document["manifest"])
     except (ValueError, KeyError, TypeError) as error:
-        raise UsageError(str(file), "it is not a manifest", _HINT) from error
+        raise UsageError(str(file), f"it is not a manifest: {reading_fault(error)}", _HINT) from error
+
+
+def _damage(data: bytes) -> str:
+    try:
+        json_document(data)
+    except ValueError as error:
+        return f"; it is not JSON: {error}"
+    return ""
 
 
 def _manifest(fields: Mapping[str, Any]) -> Manifest:

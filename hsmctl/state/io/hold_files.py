@@ -9,7 +9,7 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import write_private
 from hsmctl.change.storage import Hold
@@ -90,7 +90,9 @@ def parse_hold(text: str | bytes, name: str) -> Hold:
         )
     except (ValueError, KeyError, TypeError) as error:
         hint = "repair the file, or delete it to release the hold"
-        raise Conflict(f"the hold in {name} cannot be read", "the file is damaged", hint) from error
+        raise Conflict(
+            f"the hold in {name} cannot be read", f"the file is damaged: {reading_fault(error)}", hint
+        ) from error
 
 
 def _read(path: Path) -> Hold | None:

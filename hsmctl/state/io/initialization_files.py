@@ -15,6 +15,7 @@ from datetime import datetime
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import private_folder, write_private
 from hsmctl.state.rules.initialization import Initialization
@@ -38,7 +39,7 @@ class InitializationStore:
         """
         path = self._path(cluster_id, "ceremony.json")
         try:
-            kept = json.loads(self._stored(cluster_id, path.name))
+            kept = json_document(self._stored(cluster_id, path.name))
             version = kept.pop("v")
             if version > VERSION:
                 raise Conflict(
@@ -51,9 +52,9 @@ class InitializationStore:
             return Initialization(cluster_id=cluster_id)
         except OSError as error:
             raise Conflict(f"{path} cannot be read", str(error.strerror), "hsmctl doctor") from error
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
             hint = f"repair it, or delete it and begin again: hsmctl cluster init csr {cluster_id}"
-            raise Conflict(f"{path} cannot be read", "the file is damaged", hint) from error
+            raise Conflict(f"{path} cannot be read", f"the file is damaged: {reading_fault(error)}", hint) from error
 
     def save(self, initialization: Initialization) -> None:
         """Store the progress durably."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sqlite3
 import stat
@@ -15,6 +14,7 @@ from pathlib import Path
 from shlex import quote
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import numbered
 from hsmctl.state.io.journal_file import FileJournal
@@ -120,8 +120,12 @@ def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProble
             yield StateProblem(says=f"{path} has format {version}", next_step="update hsmctl")
         else:
             read(path)
-    except (HsmctlError, OSError, sqlite3.Error, ValueError, KeyError, TypeError, RecursionError):
-        yield _damaged(path, "is damaged")
+    except HsmctlError as error:
+        yield _damaged(path, f"is damaged: {error.why.removeprefix('the file is damaged: ')}")
+    except (OSError, sqlite3.Error) as error:
+        yield _damaged(path, f"is damaged: {error}")
+    except (ValueError, KeyError, TypeError, RecursionError) as error:
+        yield _damaged(path, f"is damaged: {reading_fault(error)}")
 
 
 def _damaged(path: Path, says: str) -> StateProblem:
@@ -131,7 +135,7 @@ def _damaged(path: Path, says: str) -> StateProblem:
 
 
 def _version_of_document(path: Path) -> object:
-    return json.loads(path.read_bytes())["v"]
+    return json_document(path.read_bytes())["v"]
 
 
 def _version_of_database(path: Path) -> object:

@@ -21,7 +21,7 @@ from pathlib import Path
 from urllib.parse import quote, unquote
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
 from hsmctl.base.text_format import instant, shell_word
@@ -244,7 +244,9 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
             )
         return tuple(map(_restored, document["refused"]))
     except (KeyError, TypeError, ValueError) as error:
-        raise Conflict(str(path), "it is damaged, so refused PINs are unknown", "hsmctl doctor") from error
+        raise Conflict(
+            str(path), f"it is damaged, so refused PINs are unknown: {reading_fault(error)}", "hsmctl doctor"
+        ) from error
 
 
 @contextmanager
