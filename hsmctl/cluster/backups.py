@@ -24,7 +24,9 @@ from hsmctl.cluster.rules.backup import (
     is_ready,
     shared_with,
     sharing_policy,
+    with_drills,
 )
+from hsmctl.cluster.rules.past_drills import PastDrill, failure_of, past_drills, without_failed
 from hsmctl.connection import Service
 
 _LIMIT = timedelta(hours=4)
@@ -83,8 +85,22 @@ class Backups(Service):
 
     def check(self, clusters: Sequence[Cluster], most: timedelta) -> tuple[BackupAge, ...]:
         """Compare the age of each cluster's newest READY backup with the maximum `most`."""
-        now = self.clock.now()
-        return tuple(checked(each, self.plane.backups(each.cluster_id), now, most) for each in clusters)
+        now, drills = self.clock.now(), self.drills()
+        ages = (checked(each, self.plane.backups(each.cluster_id), now, most) for each in clusters)
+        return tuple(with_drills(each, drills) for each in ages)
+
+    def drills(self) -> tuple[PastDrill, ...]:
+        """The drills of all clusters that passed or failed, newest first."""
+        return past_drills(self.journal.records())
+
+    def usable(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
+        """The backups of a cluster or of the region, except those that failed a drill."""
+        return without_failed(self.plane.backups(cluster_id), self.drills())
+
+    def failures(self, *backups: Backup) -> tuple[str, ...]:
+        """A warning for each of these backups that failed a drill."""
+        drills = self.drills()
+        return tuple(dict.fromkeys(str(failed) for each in backups if (failed := failure_of(each, drills))))
 
     def plan_copy(self, backup: Backup, region: str) -> Plan:
         """Copy the backup to another region and wait until the copy is READY.
@@ -110,7 +126,10 @@ class Backups(Service):
                 permissions=("cloudhsm:DescribeBackups",),
             ),
         )
-        warnings = (f"no retention policy applies in {region}: the copy stays until you delete it",)
+        warnings = (
+            *self.failures(backup),
+            f"no retention policy applies in {region}: the copy stays until you delete it",
+        )
         return self._plan(f"copy {backup.backup_id} to {region}", backup, steps, is_ready(backup), warnings=warnings)
 
     def plan_delete(self, backup: Backup) -> Plan:
@@ -156,6 +175,7 @@ class Backups(Service):
         check_accounts(accounts)
         every = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
         warnings = (
+            *self.failures(backup),
             "the other accounts see it in lists only after: aws ram promote-resource-share-created-from-policy",
         )
         return self._sharing(f"share {backup.backup_id}", backup, every, warnings)
@@ -277,7 +297,7 @@ class Backups(Service):
         """Check whether the backup can be deleted now."""
         clusters = self.plane.clusters([backup.cluster_id]) if backup.cluster_id else ()
         backups = self.plane.backups(backup.cluster_id) if backup.cluster_id else ()
-        return can_be_deleted(backup, backups, clusters[0] if clusters else None)
+        return can_be_deleted(backup, backups, clusters[0] if clusters else None, self.drills())
 
     def _sharing(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
         says = f"share it with {', '.join(accounts)}" if accounts else "stop sharing it"

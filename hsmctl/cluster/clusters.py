@@ -14,6 +14,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -98,7 +99,8 @@ class Clusters(Service):
                 self.use(AwsClusterPlacement).quota(),
             ),
         )
-        return self.plan_create_unchecked(wanted, preconditions)
+        plan = self.plan_create_unchecked(wanted, preconditions)
+        return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings)) if backup else plan
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
         """Create a cluster without checking options, subnets and quota; the lab also makes what AWS no longer does."""

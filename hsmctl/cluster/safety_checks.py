@@ -14,6 +14,7 @@ from hsmctl.change.operations import Reader
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
@@ -134,7 +135,7 @@ class SafetyChecks(Service):
         return Ok(frozenset(name for name, values in samples.value.items() if values and values[-1].value > 0))
 
     def _backups(self, cluster: Cluster) -> Outcome[Sequence[Backup]]:
-        return _outcome(lambda: self.plane.backups(cluster.cluster_id))
+        return _outcome(lambda: self.use(Backups).usable(cluster.cluster_id))
 
 
 def _outcome(read: Callable[[], T]) -> Outcome[T]:

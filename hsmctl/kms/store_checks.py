@@ -13,6 +13,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fanout import each
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.safety_checks import newest_ready
@@ -86,13 +87,13 @@ class StoreChecks(Service):
 
     def needs_other_cluster(self, store: KeyStore, why: str) -> Precondition:
         """The unmet requirement of a usable cluster, with the commands that restore its newest backup."""
-        backup = newest_ready(self.plane.backups(store.cluster_id), store.cluster_id)
+        backup = newest_ready(self.use(Backups).usable(store.cluster_id), store.cluster_id)
         restore = f"hsmctl cluster create --from-backup {backup.backup_id if backup else 'ID'} --subnet ID --subnet ID"
         return Precondition(
             what=f"KMS can use {store.cluster_id}",
             problem=f"KMS cannot use {store.cluster_id}",
             holds=False,
-            why=why if backup else f"{why}; this region has no READY backup of it",
+            why=why if backup else f"{why}; this region has no READY backup of it, or only ones that failed a drill",
             fix=f"{restore}; hsmctl hsm add NEW --count 2; {store_command('repair', store)} --to-cluster NEW",
         )
 

@@ -20,6 +20,7 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.change_preconditions import crypto_user_uses, host_uses
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.metrics import AwsMetrics
@@ -29,6 +30,7 @@ from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
+from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
 from hsmctl.recovery.drill_client import DrillReader
@@ -37,7 +39,6 @@ from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.manifest_files import read_manifest
 from hsmctl.recovery.manifests import Manifests, VerifiedManifest
 from hsmctl.recovery.rules.drill import (
-    RECORD,
     DrillNotPassed,
     DrillResult,
     DrillVerdict,
@@ -173,7 +174,7 @@ class Drills(Service):
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
 
     def _compared(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
-        taken, ready = self._taken(backup), ready_backups(self.plane.backups(), origin(backup))
+        taken, ready = self._taken(backup), ready_backups(self.use(Backups).usable(), origin(backup))
         older = next((each.backup_id for each in ready if self._taken(each) < taken), "")
         return ComparisonInputs(
             manifest=str(signed.file), sha256=signed.digest, backup_at=taken.isoformat(), older=older

@@ -9,14 +9,16 @@ from functools import partial
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Outcome
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.manifests import Manifests
 from hsmctl.recovery.rules import proof, standby
 from hsmctl.recovery.rules.client_loss import entries_for, knows
-from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict, drill_results, ready_backups
+from hsmctl.recovery.rules.drill import DrillResult, drill_results, ready_backups
 from hsmctl.recovery.rules.finding import RecoveryFinding, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 from hsmctl.recovery.rules.standby import StandbyRegion
@@ -34,12 +36,14 @@ class RecoveryReports(Service):
         reads, search = TimedReads(self.clock, seconds), TimedReads(self.clock, seconds / 2)
         searching = search.start_each(self._others(region), partial(self._region, cluster))
         backups, drills = self.plane.backups(), self._drills(cluster.cluster_id)
-        home = tuple(self._home(cluster, backups, drills, most, reads))
-        newest = next((each.backup_id for each in ready_backups(backups, cluster.cluster_id)), "BACKUP")
+        past = self.use(Backups).drills()
+        home = tuple(self._home(cluster, backups, drills, past, most, reads))
+        usable = ready_backups(without_failed(backups, past), cluster.cluster_id)
+        newest = next((each.backup_id for each in usable), "BACKUP")
         regions = searching()
         if found := standby.best(regions, region):
-            copy = standby.of_copy(found, newest, _failed(drills), self.clock.now())
-            away = (copy, *self._standby(found, max(1, len(cluster.active_hsms)), reads))
+            copy = standby.of_copy(found, newest, past, self.clock.now())
+            away = (copy, *self._standby(found, max(1, len(cluster.active_hsms)), past, reads))
         else:
             away = (standby.of_no_region(regions, newest),)
         return RecoveryReport(
@@ -68,23 +72,31 @@ class RecoveryReports(Service):
         return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
 
     def _home(
-        self, cluster: Cluster, backups: Sequence[Backup], drills: list[DrillResult], most: timedelta, reads: TimedReads
+        self,
+        cluster: Cluster,
+        backups: Sequence[Backup],
+        drills: list[DrillResult],
+        past: Sequence[PastDrill],
+        most: timedelta,
+        reads: TimedReads,
     ) -> Iterator[RecoveryFinding]:
         name, now, operations = cluster.cluster_id, self.clock.now(), self.connection.operations.all()
         left = [each for each in leftovers(self.plane.clusters(), backups, operations) if each.source == name]
         running = [each.operation_id for each in operations if self.connection.operations.holder(each)]
         yield from proof.of_leftovers(left, running)
         yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.use(FileCustomerCa).located(cluster))())
-        yield proof.of_backup(cluster, backups, now)
+        yield proof.of_backup(cluster, without_failed(backups, past), now)
         yield proof.of_manifest(name, max(self.use(Manifests).kept(name), default=None), now, most)
-        yield from proof.of_bad_drills(drills, now)
+        yield from proof.of_bad_drills(drills, unresolved_failure(name, past), now)
         yield proof.of_proof(name, proof.newest_proof(drills), now, most)
 
-    def _standby(self, region: StandbyRegion, hsms: int, reads: TimedReads) -> Iterator[RecoveryFinding]:
+    def _standby(
+        self, region: StandbyRegion, hsms: int, past: Sequence[PastDrill], reads: TimedReads
+    ) -> Iterator[RecoveryFinding]:
         quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
         clients = self._ready_clients(region, reads)
         yield from standby.of_quotas(region, hsms, quotas())
-        yield standby.of_clone(region, hsms, self.clock.now())
+        yield standby.of_clone(region, hsms, past, self.clock.now())
         yield standby.of_clients(region, clients)
 
     def _ready_clients(self, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
@@ -98,9 +110,3 @@ class RecoveryReports(Service):
     def _uses(self, clone: Cluster, host: str) -> bool:
         entries = entries_for(self.connection.clients.look(host), clone)
         return any(knows(entry, clone.active_hsms) for entry in entries.values())
-
-
-def _failed(drills: Sequence[DrillResult]) -> list[str]:
-    """The backups whose last drill with a verdict failed; `drills` are newest first."""
-    last = {each.backup_id: each.verdict for each in reversed(drills) if each.verdict is not DrillVerdict.UNKNOWN}
-    return [name for name, verdict in last.items() if verdict is DrillVerdict.FAILED]

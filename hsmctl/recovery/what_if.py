@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyChecks
@@ -37,7 +38,7 @@ class WhatIfs(Service):
         reads = TimedReads(self.clock, seconds)
         keys = reads.start("the keys", lambda: read_keys(cluster, _KEY_PART * seconds))
         unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
-        backups = reads.start("CloudHSM", lambda: self.plane.backups(cluster.cluster_id))
+        backups = reads.start("CloudHSM", lambda: self.use(Backups).usable(cluster.cluster_id))
         stores = reads.start("KMS", self.use(AwsKeyStores).all)
         clients = self._clients(cluster, reads)
         return LossFacts(

@@ -20,6 +20,7 @@ from hsmctl.base.errors import Conflict, ExitCode, Unreachable, UsageError
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.rules.backup import BackupAction, Freshness, shared_with
+from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.connection import Connection
 
 NEWEST = "backup-q2w3e4r5t6y"
@@ -151,6 +152,27 @@ def test_sharing_adds_accounts_and_unsharing_removes_them(tmp_path: Path) -> Non
 )
 def test_the_accounts_of_any_valid_policy_are_read(policy: str | None, accounts: tuple[str, ...]) -> None:
     assert shared_with(policy) == accounts
+
+
+def drilled(connection: Connection, backup: Backup, verdict: str) -> None:
+    result = {"cluster_id": CLUSTER, "backup_id": backup.backup_id, "backup_at": backup.created, "at": NOW}
+    connection.journal.append(RECORD, {"result": {**result, "verdict": verdict, "says": "as it is"}})
+
+
+def test_a_failed_drill_counts_until_that_backup_or_a_newer_one_passes(tmp_path: Path) -> None:
+    _, connection, _ = two(world.three_hsms(), tmp_path)
+    service, clusters = connection.use(Backups), connection.account.clusters()
+    newest, older = service.list()
+    for backup, verdict in ((newest, "failed"), (newest, "unknown"), (older, "passed")):
+        drilled(connection, backup, verdict)
+        assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.DRILL_FAILED
+    assert service.usable() == (older,)
+    assert "failed" in service.plan_copy(newest, "eu-west-1").warnings[0]
+    assert service.failures(replace(older, backup_id="backup-copy", source_backup=NEWEST))
+    assert not service.inspect(OLDER).deletable.holds
+    drilled(connection, newest, "passed")
+    assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.FRESH
+    assert service.inspect(OLDER).deletable.holds
 
 
 def test_the_age_of_the_newest_backup_is_checked(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.cluster.backups import BackupDetails, Backups
 from hsmctl.cluster.rules.backup import BackupAge, Freshness
+from hsmctl.cluster.rules.past_drills import PastDrill, next_drill
 
 _MARKS: Mapping[str, Mark] = {
     BackupState.READY: Mark.REPORTED,
@@ -32,6 +33,7 @@ _FRESH: Mapping[str, tuple[Mark, Level]] = {
     Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, Level.OK),
     Freshness.OLD: (Mark.BAD, Level.CRITICAL),
     Freshness.NONE: (Mark.BAD, Level.CRITICAL),
+    Freshness.DRILL_FAILED: (Mark.BAD, Level.CRITICAL),
 }
 STALE = frozenset(freshness for freshness, (_, level) in _FRESH.items() if level is Level.CRITICAL)
 """The results for which `backup check` exits with 1."""
@@ -78,10 +80,12 @@ class FreshnessRow:
 
     cluster_id: str
     freshness: str
-    """fresh, old, none, or n/a if the cluster takes no backups."""
+    """fresh, old, none, drill failed, or n/a if the cluster takes no backups."""
     backup_id: str | None
     created: datetime | None
     age_seconds: int | None
+    failed_drill: PastDrill | None
+    """A failed restore drill, until the same backup or a newer one passes."""
 
 
 def backup_row(backup: Backup) -> BackupRow:
@@ -125,6 +129,7 @@ def freshness_row(found: BackupAge) -> FreshnessRow:
         backup_id=found.newest.backup_id if found.newest else None,
         created=found.newest.created if found.newest else None,
         age_seconds=None if found.age is None else int(found.age.total_seconds()),
+        failed_drill=found.failed_drill,
     )
 
 
@@ -227,37 +232,44 @@ CHECK: View[tuple[FreshnessRow, ...]] = View(
 def list_backups(session: Session, cluster: str | None, *, shared: bool) -> int:
     """List the backups of the region or of one cluster, newest first."""
     found = session.connection.use(Backups).list(cluster, shared=shared)
-    return session.show(LIST, tuple(map(backup_row, found)), region=session.connection.aws.plane.region)
+    warnings = session.connection.use(Backups).failures(*found)
+    return session.show(
+        LIST, tuple(map(backup_row, found)), region=session.connection.aws.plane.region, warnings=warnings
+    )
 
 
 @verb("show", "hsmctl backup show backup-q2w3e4r5t6y")
 @click.argument("backup")
 def show_backup(session: Session, backup: str) -> int:
     """Show one backup."""
-    return session.show(
-        SHOW, backup_row(session.connection.use(Backups).show(backup)), region=session.connection.aws.plane.region
-    )
+    service = session.connection.use(Backups)
+    found = service.show(backup)
+    return session.show(SHOW, backup_row(found), region=service.plane.region, warnings=service.failures(found))
 
 
 @verb("inspect", "hsmctl backup inspect backup-q2w3e4r5t6y", rare=True)
 @click.argument("backup")
 def inspect_backup(session: Session, backup: str) -> int:
     """Show a backup, its sharing, and whether it can be deleted."""
-    found = session.connection.use(Backups).inspect(backup)
-    return session.show(INSPECT, inspected_backup(found), region=session.connection.aws.plane.region)
+    service = session.connection.use(Backups)
+    found = service.inspect(backup)
+    warnings = service.failures(found.backup)
+    return session.show(INSPECT, inspected_backup(found), region=service.plane.region, warnings=warnings)
 
 
 @verb("check", "hsmctl backup check", "hsmctl backup check --max-age 26h -o nagios", checks=True)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
 def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
-    """Check the age of each cluster's newest backup. Exit 1 if one is too old or missing."""
+    """Check the age of each cluster's newest backup. Exit 1 if one is too old or missing, or a drill failed."""
     session.check_account()
     connection = session.connection
     clusters = (connection.account.cluster(cluster),) if cluster else connection.account.clusters()
-    found = tuple(map(freshness_row, connection.use(Backups).check(clusters, timedelta(seconds=max_age))))
-    bad = any(each.freshness in STALE for each in found)
-    return session.show(CHECK, found, region=connection.aws.plane.region, code=ExitCode.NO if bad else ExitCode.OK)
+    found = connection.use(Backups).check(clusters, timedelta(seconds=max_age))
+    code = ExitCode.NO if any(each.freshness in STALE for each in found) else ExitCode.OK
+    warnings = [f"{failed} ({next_drill(failed, each.newest)})" for each in found if (failed := each.failed_drill)]
+    rows = tuple(map(freshness_row, found))
+    return session.show(CHECK, rows, region=connection.aws.plane.region, code=code, warnings=tuple(warnings))
 
 
 @verb("copy", "hsmctl backup copy backup-q2w3e4r5t6y --to eu-west-1")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any
@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
 from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
 
 
@@ -41,6 +42,7 @@ class Freshness(StrEnum):
     FRESH = "fresh"
     OLD = "old"
     NONE = "none"
+    DRILL_FAILED = "drill failed"
     NOT_APPLICABLE = "n/a"
     """AWS takes no backups without HSMs, and before activation a backup holds no keys."""
 
@@ -60,9 +62,12 @@ class BackupAge:
     freshness: Freshness
     newest: Backup | None
     age: timedelta | None
+    failed_drill: PastDrill | None = None
 
 
-def can_be_deleted(backup: Backup, backups: Sequence[Backup], cluster: Cluster | None) -> Precondition:
+def can_be_deleted(
+    backup: Backup, backups: Sequence[Backup], cluster: Cluster | None, drills: Sequence[PastDrill] = ()
+) -> Precondition:
     """The backup can be deleted: it is not the newest READY one, and the cluster's keys are also in HSMs."""
     against = ""
     newest = newest_ready(backups, backup.cluster_id) if backup.cluster_id else None
@@ -72,6 +77,8 @@ def can_be_deleted(backup: Backup, backups: Sequence[Backup], cluster: Cluster |
         against = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
     elif newest is not None and newest.backup_id == backup.backup_id:
         against = f"it is the newest READY backup of {backup.cluster_id}"
+    elif backup.cluster_id and newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
+        against = f"every newer backup of {backup.cluster_id} failed a restore drill"
     return Precondition(
         key=CAN_BE_DELETED,
         what=f"{backup.backup_id} can be deleted",
@@ -94,6 +101,13 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, most: ti
     else:
         freshness = Freshness.FRESH if age <= most else Freshness.OLD
     return BackupAge(cluster_id=cluster.cluster_id, freshness=freshness, newest=newest, age=age)
+
+
+def with_drills(found: BackupAge, drills: Sequence[PastDrill]) -> BackupAge:
+    """A recent backup is not enough while a drill of the cluster has failed."""
+    failed = unresolved_failure(found.cluster_id, drills)
+    hides = failed and found.freshness in (Freshness.FRESH, Freshness.NOT_APPLICABLE)
+    return replace(found, failed_drill=failed, freshness=Freshness.DRILL_FAILED if hides else found.freshness)
 
 
 def is_ready(backup: Backup) -> Precondition:

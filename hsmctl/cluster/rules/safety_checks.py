@@ -161,9 +161,10 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         return unreadable(base, backups)
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None or newest.created is None:
-        return replace(base, why="the cluster has no READY backup")
+        return replace(base, why="the cluster has no READY backup, or only ones that failed a drill")
     fresh = now - newest.created <= MOST_FRESH
-    return replace(base, holds=fresh, why=f"{newest.backup_id} of {newest.created:%Y-%m-%d %H:%M} UTC")
+    rest = "" if fresh else " is the newest that has not failed a drill"
+    return replace(base, holds=fresh, why=f"{newest.backup_id} of {newest.created:%Y-%m-%d %H:%M} UTC{rest}")
 
 
 def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondition:
@@ -180,7 +181,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
         return unreadable(base, backups)
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None:
-        return replace(base, why="all its keys would be lost")
+        return replace(base, why="all its keys would be lost; a backup that failed a drill does not count")
     return replace(base, holds=True, why=f"{newest.backup_id} of {newest.created:%Y-%m-%d %H:%M} UTC")
 
 

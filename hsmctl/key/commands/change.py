@@ -20,6 +20,7 @@ from hsmctl.cli.change_view import CHANGE, change_document
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
+from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
@@ -366,7 +367,7 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName]) -> ChangeScope:
         cluster_id=cluster_id,
         account=connection.account.caller().account,
         region=connection.account.region,
-        backups=tuple(connection.aws.plane.backups(cluster_id)),
+        backups=connection.use(Backups).usable(cluster_id),
         retention_days=cluster.backup_retention_days,
     )
 

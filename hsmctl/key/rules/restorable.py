@@ -18,7 +18,7 @@ def backup_warnings(
     """What the plan of a deletion says about the latest backup."""
     ready = {backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created}
     if not ready:
-        yield "no backup is READY: the key cannot be restored"
+        yield "no backup is READY: the key cannot be restored. Backups that failed a drill do not count"
         return
     taken = max(ready)
     name = f"{ready[taken].backup_id} of {taken:%Y-%m-%d %H:%M} UTC"

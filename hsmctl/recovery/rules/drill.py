@@ -13,10 +13,9 @@ from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.text_format import age, counted
 from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.recovery.rules.manifest import BackupDifference, Manifest, ManifestEntry, Mismatch, differences
 
-RECORD = "backup-drill"
-"""The kind of a result's record in the journal."""
 _MOST_DIFFERENCES = 1_000
 
 

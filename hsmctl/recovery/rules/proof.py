@@ -11,6 +11,7 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.backup import Freshness, checked
+from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.rules.safety_checks import MOST_FRESH
 from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding
@@ -54,10 +55,10 @@ def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
 
 
 def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
-    """The age of the newest backup, judged as `backup check` does."""
+    """The age of the newest of these backups, judged as `backup check` does."""
     found, fix = checked(cluster, backups, now, MOST_FRESH), f"hsmctl backup list {cluster.cluster_id}"
     if found.newest is None:
-        return RecoveryFinding("backup", BAD, "none is READY", fix)
+        return RecoveryFinding("backup", BAD, "none is READY, or only ones that failed a drill", fix)
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
     return RecoveryFinding("backup", *((BAD, says, fix) if found.freshness is Freshness.OLD else (OK, says, "")))
 
@@ -85,11 +86,10 @@ def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, most: ti
     return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > most else (OK, says, "")))
 
 
-def of_bad_drills(drills: Sequence[DrillResult], now: datetime) -> Iterator[RecoveryFinding]:
-    """A failed drill counts until the same backup or a newer one passes; `drills` are newest first."""
-    for place, each in enumerate(drills):
-        passed = (later.backup_at for later in drills[:place] if later.verdict is DrillVerdict.PASSED)
-        if each.verdict is DrillVerdict.FAILED and all(at < each.backup_at for at in passed):
+def of_bad_drills(drills: Sequence[DrillResult], failed: PastDrill | None, now: datetime) -> Iterator[RecoveryFinding]:
+    """The drill whose failure still counts, and a last one without a verdict; `drills` are newest first."""
+    for each in drills:
+        if failed and (each.verdict, each.backup_id, each.at) == (DrillVerdict.FAILED, failed.backup_id, failed.at):
             names = tuple(map(str, each.differences))
             fix = f"after the next backup: hsmctl backup drill {each.cluster_id}"
             yield RecoveryFinding("failed drill", BAD, f"{age(now, each.at)} ago, {each}", fix, names)

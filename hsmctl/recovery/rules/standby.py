@@ -9,6 +9,7 @@ from datetime import datetime
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.text_format import age, counted, some
+from hsmctl.cluster.rules.past_drills import PastDrill, failure_of
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.recovery.rules.capacity import RegionQuotas
@@ -60,14 +61,14 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
     return RecoveryFinding(_COPY, BAD, "no other region has one", f"hsmctl backup copy {backup} --to REGION")
 
 
-def of_copy(region: StandbyRegion, backup: str, failed: Sequence[str], now: datetime) -> RecoveryFinding:
-    """The newest copy; `backup` is the newest one at home, `failed` are the backups whose last drill failed."""
+def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
+    """The newest copy; `backup` is the newest one at home that has not failed a drill."""
     copy, fix = region.copy, f"hsmctl backup copy {backup} --to {region.name}"
     if copy is None:
         return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} has the keys of {age(now, copy.created)} ago"
-    if copy.backup_id in failed or copy.source_backup in failed:
-        return RecoveryFinding(_COPY, BAD, f"{says}; it failed a drill", "copy a backup that passed a drill")
+    if failure_of(copy, drills):
+        return RecoveryFinding(_COPY, BAD, f"{says}; it failed a drill", fix)
     fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
     return RecoveryFinding(_COPY, *((OK, says, "") if fresh else (BAD, says, fix)))
 
@@ -86,11 +87,11 @@ def of_quotas(region: StandbyRegion, hsms: int, quotas: Outcome[RegionQuotas]) -
         yield RecoveryFinding(f"{name} quota", level, says, "" if level is OK else MORE_QUOTA)
 
 
-def of_clone(region: StandbyRegion, hsms: int, now: datetime) -> RecoveryFinding:
+def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """The clone, and whether it has this number of HSMs."""
     clone, there = region.clone, f"hsmctl --region {region.name}"
     if clone is None:
-        copy = region.copy.backup_id if region.copy else "COPY"
+        copy = region.copy.backup_id if region.copy and not failure_of(region.copy, drills) else "COPY"
         fix = f"{there} cluster create --from-backup {copy} --subnet SUBNET --subnet SUBNET"
         return RecoveryFinding("clone", WARN, f"none in {region.name}: taking over begins with a restore", fix)
     has = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsms, 'HSM')}"

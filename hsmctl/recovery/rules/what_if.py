@@ -132,7 +132,9 @@ def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
     elif backup := newest_ready(facts.backups.value, facts.cluster.cluster_id):
         yield RecoveryFinding(TOPIC, BAD, f"only those in {backup.backup_id} of {instant(backup.created)} remain")
     else:
-        yield RecoveryFinding(TOPIC, BAD, "all are lost: no backup is READY", "hsmctl backup list")
+        yield RecoveryFinding(
+            TOPIC, BAD, "all are lost: no backup is READY, or only ones that failed a drill", "hsmctl backup list"
+        )
 
 
 def _key_stores(facts: LossFacts, left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:

@@ -44,7 +44,7 @@ FINDING_ALERTS = (
     FindingAlert("CloudHsmNotInSync", "Keys or users differ between HSMs", (_T.KEYS, _T.USERS), "15m"),
     FindingAlert("CloudHsmKeyStore", "A KMS key store has a problem", (_T.KMS,), "5m"),
     FindingAlert("CloudHsmClientBlocked", "A client cannot reach all HSMs", (_T.REACH,), "5m"),
-    FindingAlert("CloudHsmBackupOld", "The newest backup is old or missing", (_T.BACKUP,), "30m"),
+    FindingAlert("CloudHsmBackupOld", "The newest backup is old or missing, or a drill failed", (_T.BACKUP,), "30m"),
     FindingAlert("CloudHsmCertificateExpiry", "A certificate expires or has expired", (_T.CERTIFICATE,), "1h"),
     FindingAlert("CloudHsmCapacity", "A limit of a cluster is almost reached", (_T.CAPACITY,), "15m"),
     FindingAlert("CloudHsmMigration", "A migration is due or under way", (_T.TYPE,), "1h"),
