@@ -12,7 +12,7 @@ from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.secret import Secret
 from hsmctl.connection import Connection
 from hsmctl.integration.host_steps import handshake_findings
-from hsmctl.integration.io.certificates import read_certificates
+from hsmctl.integration.io.certificates import chain_finding, read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import host_checks, key_checks, oracle
 from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_fields
@@ -75,7 +75,7 @@ class IntegrationInspection:
         if one.unit:
             yield host_checks.service_finding(one, self.service)
         if one.product in SERVERS:
-            yield from _or_unread("other sites", lambda: [other_sites(self.host, one, one).finding()])
+            yield from _or_unread("other sites", lambda: other_sites(self.host, one, one).findings())
             yield from handshake_findings(self.host, one)
 
     @cached_property
@@ -149,8 +149,9 @@ class IntegrationInspection:
 
     def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
         path = self.one.path(f"{key.kind}.crt")
-        installed = read_certificates(self._files.get(path, HostFile()).content, path)[0]
-        yield key_checks.certificate_finding(self.one, key, installed, public_key, self.connection.clock.now())
+        installed, now = read_certificates(self._files.get(path, HostFile()).content, path), self.connection.clock.now()
+        yield key_checks.certificate_finding(self.one, key, installed[0], public_key, now)
+        yield chain_finding(self.one, key, "".join(each.pem for each in installed), now)
 
     def _tests(self, *, safe: bool) -> Iterator[Finding]:
         """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""

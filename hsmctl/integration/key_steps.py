@@ -9,13 +9,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.connection import Connection
-from hsmctl.integration.io.certificates import chain_for, read_certificates
+from hsmctl.integration.io.certificates import chain_finding, read_certificates, root_of, with_chain
 from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
@@ -80,7 +81,7 @@ class KeyPlanner:
             check_algorithm(integration.library, key.label, key.algorithm)
         if integration.product in CERTIFIED:
             _check_together(integration, keys)
-            keys = [replace(key, certificate=self._certificate(integration, key)) for key in keys]
+            keys = [self._certified(integration, key) for key in keys]
         return replace(integration, keys=tuple(keys))
 
     def preconditions(self, integration: Integration) -> Iterator[Precondition]:
@@ -93,6 +94,15 @@ class KeyPlanner:
                 own = read_certificates(key.certificate, f"the record of {integration}")[0]
                 found = certificate_finding(integration, key, own, self.hsm.public_key(key), now)
                 yield required(f"{key.label} has a valid certificate", [found])
+                chain = chain_finding(integration, key, key.certificate, now)
+                yield required(f"the chain of {key.label} has no invalid certificate", [chain])
+
+    def warnings(self, integration: Integration) -> Iterator[str]:
+        """The issuers that are missing."""
+        for key in (each for each in integration.keys if each.certificate):
+            found = chain_finding(integration, key, key.certificate, self.connection.clock.now())
+            if found.level is FindingLevel.WARN:
+                yield f"{found.says} ({found.fix})"
 
     def steps(self, integration: Integration) -> Iterator[Step]:
         """The steps for each key."""
@@ -128,21 +138,30 @@ class KeyPlanner:
             raise Conflict(f"label {label} is taken", f"that key is {key.algorithm}", "name a key with --key")
         return key
 
-    def _certificate(self, integration: Integration, key: ServiceKey) -> str:
+    def _certified(self, integration: Integration, key: ServiceKey) -> ServiceKey:
         source = self.options.certificates
-        installed = next((each.certificate for each in integration.keys if each.identity == key.identity), "")
+        installed = next((each for each in integration.keys if each.identity == key.identity), key)
         if source.files:
             return self._from_files(key)
-        if not source.chosen and not installed:
+        if not source.chosen and not installed.certificate:
             hint = "--ca-key KEY, --cert FILE, --csr-out FOLDER or --self-signed"
             raise UsageError(f"{key.label} has no certificate", "no option says where it comes from", hint)
-        return "" if source.chosen else installed
+        if source.ca_key:
+            return replace(
+                key, certificate="", root=root_of(self._ca_certificate(integration), self.connection.clock.now())
+            )
+        if source.chosen:
+            return replace(key, certificate="", root="")
+        return replace(key, certificate=installed.certificate, root=installed.root)
 
-    def _from_files(self, key: ServiceKey) -> str:
+    def _from_files(self, key: ServiceKey) -> ServiceKey:
         files = self.options.certificates.files
         given = [each for name, data in files.items() for each in read_certificates(self._pem(name, data), name)]
-        if key.identity in self.hsm.listed and (chain := chain_for(self.hsm.public_key(key), given)):
-            return chain
+        public = self.hsm.public_key(key) if key.identity in self.hsm.listed else ""
+        if own := [each for each in given if each.public_key == public]:
+            last = max(own, key=lambda each: each.not_after)
+            issuers = "".join(each.pem for each in given if each not in own)
+            return with_chain(key, last.pem, issuers, self.connection.clock.now())
         why = f"every certificate in {', '.join(files)} belongs to another key"
         raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
 
@@ -175,7 +194,7 @@ class KeyPlanner:
         return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
 
     def _ca_certificate(self, integration: Integration) -> str:
-        """The CA is looked up now, before any key is created."""
+        """The CA's certificate and then any others. It is looked up now, before any key is created."""
         source, connection = self.options.certificates, self.connection
         if not integration.server_names:
             raise UsageError(
@@ -185,8 +204,9 @@ class KeyPlanner:
         certificates, name = connection.use(KeyCertificates), KeyName.parse(source.ca_key)
         if source.ca_certificate:
             pem = self._pem("--ca-cert", source.ca_certificate)
-            certificates.of_key(replicas, name, KeyFormats().certificates(pem.encode()), seconds=SECONDS)
-            return pem
+            _, own = certificates.of_key(replicas, name, KeyFormats().certificates(pem.encode()), seconds=SECONDS)
+            first = ssl.DER_cert_to_PEM_cert(bytes(own.template["value"]))
+            return first + pem.replace(first, "")
         return certificates.certificate_of_key(replicas, name, seconds=SECONDS)
 
 

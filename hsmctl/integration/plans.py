@@ -155,7 +155,7 @@ class IntegrationPlans(Service):
             change,
             (*keys.steps(one), *host_steps(change, files, service)),
             (*beside, required(NO_FILE_REPLACED, [foreign_finding(one, foreign)]), *needed, *keys.preconditions(one)),
-            (*told, *warnings, *_warnings(change, present)),
+            (*told, *warnings, *keys.warnings(one), *_warnings(change, present)),
         )
         own = {path: each for path, each in files.items() if path not in foreign}
         return PlannedIntegration(plan, differences(own, parts_of(one), present))
@@ -264,11 +264,13 @@ def _beside_others(
     if one.product not in SERVERS:
         return one, [], []
     try:
-        sites = other_sites(host, one, before)
+        sites = other_sites(host, replace(one, shares_port=False, opens_port=False), before)
     except Conflict as error:
         return one, [required(NO_SITE_HIDDEN, [unread("other sites", error)])], []
-    needed = required(NO_SITE_HIDDEN, [sites.finding()])
-    return replace(one, shares_port=sites.has_listen), [needed], list(sites.warnings()) if needed.holds else []
+    needed = [required(NO_SITE_HIDDEN, [sites.finding()])]
+    needed += [required(f"clients can reach the site on port {one.port}", [each]) for each in sites.obstacles()]
+    one = replace(one, shares_port=sites.has_listen, opens_port=sites.lacks_listen)
+    return one, needed, list(sites.warnings()) if all(each.holds for each in needed) else []
 
 
 def _check_alone(one: Integration, present: Sequence[Integration]) -> None:

@@ -34,10 +34,17 @@ def other_sites(host: ServiceHost, one: Integration, installed: Integration | No
         listeners = list(haproxy_listeners(files.of_haproxy(), files.variables()))
     else:
         listeners = list(tomcat_listeners(main, files.read))
+    own_listen = any(each.file == site_path(one) for each in listens)
     listens = [each for each in listens if each.file != site_path(one)]
     wrote = installed is None and bool(host.files.read([one.path("run")]))
     return OtherSites(
-        one=one, listeners=listeners, listens=listens, sockets=host.sockets(), installed=installed, wrote=wrote
+        one=one,
+        listeners=listeners,
+        listens=listens,
+        own_listen=own_listen,
+        sockets=host.sockets(),
+        installed=installed,
+        wrote=wrote,
     )
 
 

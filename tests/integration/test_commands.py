@@ -100,7 +100,12 @@ def test_a_request_goes_out_and_only_its_own_certificate_comes_in(world) -> None
             "environment",
             "without the variables",
         ),
-        ("/etc/nginx/nginx.conf", {"content": "user www-data;\n"}, "configuration", "from its workers"),
+        (
+            "/etc/nginx/nginx.conf",
+            {"content": "http { include conf.d/*.conf; }\n"},
+            "configuration",
+            "from its workers",
+        ),
         (f"{WEB}/openssl.cnf", {"content": ""}, "OpenSSL", "does not load the library"),
         (f"{WEB}/pin", {"content": f"{USER}:{PASSWORD}\n"}, "PIN", "is not the PIN"),
         (f"{WEB}/pin", {"mode": 0o440}, "rights", "other users can read"),

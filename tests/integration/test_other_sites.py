@@ -74,6 +74,26 @@ def test_a_wildcard_of_nginx_takes_only_what_no_name_matches(names, level) -> No
     assert sites("nginx", files, name="*.example.com").finding().level == level
 
 
+@pytest.mark.parametrize(
+    ("product", "files", "words"),
+    [
+        ("nginx", {"nginx.conf": "http { include sites/*; }"}, "add 'include /etc/nginx/conf.d/*.conf;'"),
+        ("nginx", {"nginx.conf": NGINX, "conf.d/a.conf": "server { listen 443 ssl proxy_protocol; }"}, "PROXY"),
+        ("apache", {"apache2.conf": "Listen 443"}, "add 'IncludeOptional /etc/apache2/sites-enabled/*.conf'"),
+        ("apache", {"apache2.conf": APACHE + "RemoteIPProxyProtocol On"}, "PROXY"),
+        ("apache", {"apache2.conf": APACHE.replace("443", "10.0.0.5:443")}, "--listen 10.0.0.5:443"),
+    ],
+)
+def test_what_keeps_clients_from_the_site_is_named(product, files, words) -> None:
+    (found,) = sites(product, files).obstacles()
+    assert words in f"{found.says} {found.fix}"
+
+
+@pytest.mark.parametrize(("without", "lacks"), [("#", False), ("Listen 443", True), ("LoadModule ssl_module x", False)])
+def test_apache_with_mod_ssl_and_no_listen_needs_one(without, lacks) -> None:
+    assert sites("apache", {"apache2.conf": APACHE.replace(without, "")}).lacks_listen is lacks
+
+
 def virtual_host(*lines, where="*:443") -> str:
     return "\n".join((f"<VirtualHost {where}>", "SSLEngine on", *lines, "</VirtualHost>", ""))
 

@@ -37,6 +37,13 @@ def test_a_block_without_its_end_is_not_guessed() -> None:
         without_block("web", "a.conf", with_block("web", BLOCK, "").replace(": end", ""))
 
 
+@pytest.mark.parametrize("compiler", ["", "10.0.2"])
+def test_the_jce_provider_needs_java_11_with_its_compiler(compiler) -> None:
+    one = Integration(name="app", host="a", product=Product.JAVA, cluster_id="cluster-a", token="a")
+    with pytest.raises(Conflict, match="JDK 11 or later"):
+        choose_library(one, None, replace(SOFTWARE, java_compiler=compiler), "hsm2m.medium")
+
+
 @pytest.mark.parametrize(("openssl", "hsm_type"), [("3.0.13", "hsm2m.medium"), ("3.5.0", "hsm1.medium")])
 def test_without_the_provider_nginx_takes_the_engine_and_haproxy_is_refused(openssl, hsm_type) -> None:
     software = replace(SOFTWARE, openssl=openssl)

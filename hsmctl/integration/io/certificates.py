@@ -1,16 +1,21 @@
-"""Reads the certificates of services, and puts them in the order in which a TLS server sends them."""
+"""Reads the certificates of services, verifies their chains, and orders them as a TLS server sends them."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.findings import Finding
+from hsmctl.integration.rules.finding import bad, ok, warn
+from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import ServiceCertificate
 from hsmctl.key.io.certificates import extension
+from hsmctl.key.io.chains import CertificateChain, is_root
 
 
 def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:
@@ -21,21 +26,54 @@ def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:
         raise Conflict(what, "it holds no valid certificate", "give the certificate with --cert") from error
 
 
-def chain_for(public_key: str, certificates: Sequence[ServiceCertificate]) -> str:
-    """The last certificate to expire of a key, and its issuers without the root, PEM; empty if the key has none."""
-    own = (each for each in certificates if each.public_key == public_key)
-    chain = sorted(own, key=lambda each: each.not_after)[-1:]
-    issuers = {each.subject: each for each in certificates if each.subject != each.issuer}
-    while chain and chain[-1].issuer in issuers:
-        chain.append(issuers.pop(chain[-1].issuer))
-    return "".join(each.pem for each in chain)
+def with_chain(key: ServiceKey, own: str, given: str, now: datetime) -> ServiceKey:
+    """The key with a certificate and its issuers among those given, PEM; raises Conflict if clients refuse them."""
+    chain = _chain(own + given, now)
+    if fault := chain.fault(now):
+        raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
+    return replace(key, certificate=_pem(chain.path[0], *chain.sent), root=_root(chain))
+
+
+def root_of(authorities: str, now: datetime) -> str:
+    """The root among the certificates of a CA, which begin with its own; PEM."""
+    return _root(_chain(authorities, now))
+
+
+def chain_finding(one: Integration, key: ServiceKey, sent: str, now: datetime) -> Finding:
+    """Whether clients can verify the certificates that a service sends, PEM."""
+    chain, what, its = _chain(sent + key.root, now), "chain", f"the chain of {key.label}"
+    fix = f"{one.command('apply')} --cert FILE, with the certificate and those of all its issuers"
+    if fault := chain.fault(now):
+        return bad(what, f"{its} is not valid: {fault}", fix)
+    if not chain.missing:
+        return ok(what, f"{its} is verified up to its root" if chain.path[1:] else f"{key.label} is self-signed")
+    if key.root:
+        return warn(what, f"{its} lacks the intermediate certificate {chain.missing}, and does not reach its root", fix)
+    if chain.sent:  # CAs hand out chains without their root
+        return ok(what, f"{its} is verified up to its last issuer, {chain.missing}, which clients must have")
+    says = f"{its} lacks the issuer {chain.missing}: clients cannot verify it, unless that is a root that they trust"
+    return warn(what, says, fix)
+
+
+def _chain(pem: str, now: datetime) -> CertificateChain:
+    first, *others = x509.load_pem_x509_certificates(pem.encode())
+    return CertificateChain.of(first, others, now)
+
+
+def _root(chain: CertificateChain) -> str:
+    """The root that it reaches, else one that was given and that it should reach."""
+    roots = (each for each in (chain.path[-1], *chain.unused) if is_root(each))
+    return next(map(_pem, roots), "")
+
+
+def _pem(*certificates: x509.Certificate) -> str:
+    return "".join(each.public_bytes(Encoding.PEM).decode() for each in certificates)
 
 
 def _certificate(certificate: x509.Certificate) -> ServiceCertificate:
     return ServiceCertificate(
-        pem=certificate.public_bytes(Encoding.PEM).decode(),
+        pem=_pem(certificate),
         subject=certificate.subject.rfc4514_string(),
-        issuer=certificate.issuer.rfc4514_string(),
         public_key=certificate.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode(),
         names=tuple(str(name.value) for name in extension(certificate, x509.SubjectAlternativeName) or ()),
         not_before=certificate.not_valid_before_utc,

@@ -41,6 +41,7 @@ printf '.include %s\n[default]\nasn1 = UTF8:$openssl_conf\n' "$file" | openssl a
 haproxy -v | sed -n '1s/.*version \(\S*\).*/haproxy \1/p'
 java=$(readlink -f "$(command -v keytool)")
 sed -n 's/^security\.provider\.\([0-9]*\) *=.*/provider \1/p' "${java%/bin/keytool}/conf/security/java.security"
+ls "$sdk"/java/cloudhsm-*.jar >/dev/null && "${java%keytool}java" --list-modules | sed -n 's/^jdk\.compiler@/javac /p'
 for path in "$sdk"/lib/*.so "$sdk"/java/cloudhsm-*.jar "$(folder -e)/pkcs11.so" "$(folder -m)/pkcs11.so" \
     /usr/local/lib/softhsm/libsofthsm2.so /usr/lib*/pkcs11/libsofthsm2.so /usr/lib*/softhsm/libsofthsm2.so; do
   [ -f "$path" ] && echo "file $path"
@@ -77,7 +78,9 @@ _HANDSHAKES = """shake() {
   said=$(timeout 10 openssl s_client -connect "$to" -servername "$name" "$@" 2>&1) && echo "$said"
 }
 shake || {
-  echo "$said" | sed -n 's/.*:error:[^:]*:[^:]*:[^:]*:\\([^:]*\\).*/\\1/p' | grep -m1 . || echo no answer; exit 1
+  echo "$said" | sed -n 's/.*:error:[^:]*:[^:]*:[^:]*:\\([^:]*\\).*/\\1/p' | grep -m1 . ||
+    echo 'the server closed the connection or timed out; it may expect the PROXY protocol or a client certificate'
+  exit 1
 } >&2
 for cipher; do shake -tls1_2 -cipher "$cipher" || true; done"""
 _KEY_FILES = """set +e; exec 2>/dev/null
@@ -124,6 +127,7 @@ class ServiceHost:
             openssl_section="".join(said["openssl_section"][-1:]),
             haproxy="".join(said["haproxy"]),
             java_providers=len(set(said["provider"])),
+            java_compiler="".join(said["javac"]),
             files=tuple(said["file"]),
             selinux_off=tuple(said["selinux_off"]),
         )

@@ -19,6 +19,7 @@ from hsmctl.integration.rules.listeners import (
 )
 
 _BUILT_IN = ("core", "so", "http", "watchdog", "log_config", "logio", "version", "unixd", "systemd")
+_PROXY = "remoteipproxyprotocol"
 _CONTENT = ("documentroot", "proxypass")
 
 
@@ -50,7 +51,7 @@ class ApacheConfiguration:
             Conflict: the configuration cannot be followed.
         """
         top = list(self._active([_Directive(main, 1, "include", [main])], {}, 0))
-        inherited = [each for each in top if each.name in ("servername", "sslengine")]
+        inherited = [each for each in top if each.name in ("servername", "sslengine", _PROXY)]
         sites = [site for each in top if each.name == "<virtualhost" for site in _sites(each, inherited)]
         serves, tls = any(each.name in _CONTENT for each in top), _tls(top)
         listens = (each for each in top if each.name == "listen" and each.values)
@@ -125,7 +126,7 @@ def _sites(host: _Directive, inherited: Sequence[_Directive]) -> Iterator[Listen
     said = [" ".join((each.name, *each.values)).lower() for each in body]
     rejects = any(re.fullmatch(r"redirect (4[0-9][0-9]|gone) /", each) for each in said)
     for where in (word for value in host.values for word in value.split()):
-        site = _listener(host, where)
+        site = replace(_listener(host, where), proxied=_is_on(_PROXY, body))
         yield replace(site, site=True, names=tuple(map(str.lower, names)), tls=_tls(body), rejects=rejects)
 
 
@@ -136,7 +137,11 @@ def _listener(each: _Directive, where: str) -> Listener:
 
 
 def _tls(body: Sequence[_Directive]) -> bool:
-    return [each.values[0].lower() for each in body if each.name == "sslengine"][-1:] == ["on"]
+    return _is_on("sslengine", body)
+
+
+def _is_on(name: str, body: Sequence[_Directive]) -> bool:
+    return [each.values[0].lower() for each in body if each.name == name][-1:] == ["on"]
 
 
 def _module(name: str) -> str:

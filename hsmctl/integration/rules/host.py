@@ -35,6 +35,8 @@ class HostSoftware:
     """The version."""
     java_providers: int = 0
     """How many security providers Java has; 0 without Java 9 or later."""
+    java_compiler: str = ""
+    """The version of Java's module jdk.compiler; it is only looked for beside AWS's JCE provider."""
     files: tuple[str, ...] = ()
     """The libraries for HSMs."""
     selinux_off: tuple[str, ...] = ()

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, field, fields
 from enum import StrEnum
 from typing import Any
 
+from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -74,6 +75,8 @@ class ServiceKey:
     object_class: str = ObjectClass.PRIVATE
     certificate: str = ""
     """Its certificate, followed by those of its issuers, PEM."""
+    root: str = ""
+    """The root that was given with them, PEM; it is not sent to clients."""
 
     @property
     def identity(self) -> Identity:
@@ -103,6 +106,8 @@ class Integration:
     """PORT or ADDRESS:PORT."""
     shares_port: bool = False
     """Whether Apache has a line `Listen` for the port that is not hsmctl's."""
+    opens_port: bool = False
+    """Whether Apache has mod_ssl loaded and yet no line `Listen` for port 443."""
     server_names: tuple[str, ...] = ()
     upstream: str = ""
     user: str = ""
@@ -170,19 +175,21 @@ def record_of(integration: Integration) -> str:
 def parse_record(text: str, where: str = "the plan") -> Integration:
     """Read a record; members of later versions are ignored."""
     try:
-        raw = json.loads(text)
+        raw = json_document(text)
         if raw["format"] != _FORMAT:
             raise Conflict(f"cannot read {where}", "a newer hsmctl wrote it", "update hsmctl")
         return _integration(raw)
-    except (KeyError, TypeError, ValueError, RecursionError) as error:
+    except (KeyError, TypeError, ValueError) as error:
         hint = "restore the file; or delete it and run hsmctl integration apply with all options"
-        raise Conflict(f"cannot read {where}", "it is not the record of an integration", hint) from error
+        raise Conflict(
+            f"cannot read {where}", f"it is not the record of an integration: {reading_fault(error)}", hint
+        ) from error
 
 
 def _integration(raw: Mapping[str, Any]) -> Integration:
     keys = tuple(ServiceKey(**_members(ServiceKey, each)) for each in raw["keys"])
     if not NAME.fullmatch(raw["name"]) or not all(key.identity.label for key in keys):
-        raise ValueError(raw["name"])
+        raise ValueError("its name or the label of a key is invalid")
     converted = {
         "product": Product(raw["product"]),
         "library": HsmLibrary(raw["library"]),
@@ -195,8 +202,9 @@ def _integration(raw: Mapping[str, Any]) -> Integration:
 
 
 def _members(kind: type[Integration | ServiceKey], raw: Mapping[str, Any]) -> dict[str, Any]:
-    """The members that are fields of a class; raises TypeError if a text or a number is something else."""
+    """The members that are fields of a class; raises ValueError if a text or a number is something else."""
     known = [each for each in fields(kind) if each.name in raw]
-    if any(each.type in ("str", "int") and type(raw[each.name]).__name__ != each.type for each in known):
-        raise TypeError(kind.__name__)
+    for each in known:
+        if each.type in ("str", "int") and type(raw[each.name]).__name__ != each.type:
+            raise ValueError(f"the member '{each.name}' has an invalid value")
     return {each.name: raw[each.name] for each in known}

@@ -26,7 +26,6 @@ class ServiceCertificate:
 
     pem: str
     subject: str
-    issuer: str
     public_key: str
     """PEM."""
     names: tuple[str, ...]

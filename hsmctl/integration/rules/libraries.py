@@ -105,4 +105,9 @@ def _obstacle(library: HsmLibrary, product: Product, software: HostSoftware, hsm
         return f"HAProxy 2.6 or later (found: {software.haproxy or 'no command haproxy'})"
     if product in _JAVA and not software.java_providers:
         return "Java 9 or later, with keytool"
-    return f"the package {needs.package}" if needs.file and not software.find(needs.file) else ""
+    if needs.file and not software.find(needs.file):
+        return f"the package {needs.package}"
+    if library is HsmLibrary.CLOUDHSM_JCE and version_of(software.java_compiler) < (11,):
+        found = software.java_compiler or "Java without that module"
+        return f"a JDK 11 or later, with the module jdk.compiler, to register the key (found: {found})"
+    return ""

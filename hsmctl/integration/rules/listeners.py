@@ -40,6 +40,8 @@ class Listener:
     """Whether it is declared the default site."""
     rejects: bool = False
     """Whether it only turns clients away."""
+    proxied: bool = False
+    """Whether it expects the PROXY protocol, which then holds for every site of its address."""
     conditional: bool = False
     """Whether it depends on a condition that hsmctl cannot evaluate."""
 

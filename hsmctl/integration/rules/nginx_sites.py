@@ -59,6 +59,7 @@ def _server(server: _Directive, body: Sequence[_Directive], read: ReadFiles, *, 
             site=site,
             names=tuple(each for name in names for each in _spelled_out(name)),
             tls="ssl" in flags or "ssl on" in said,
+            proxied="proxy_protocol" in flags,
             default=bool({"default_server", "default"} & set(flags)),
             rejects=any(re.match(r"return [345]|ssl_reject_handshake on", each) for each in said),
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -11,6 +12,7 @@ from itertools import count
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import printable
 from hsmctl.integration.rules.finding import bad, ok, unknown
+from hsmctl.integration.rules.host import main_file
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.listeners import ANY, ANY6, EVERY_PORT, Listener, address_of, is_name, overlap
 from hsmctl.integration.rules.openssl import key_source
@@ -31,6 +33,8 @@ class OtherSites:
     """In the order in which the server reads them."""
     listens: Sequence[Listener] = ()
     """Apache's lines `Listen`, except hsmctl's."""
+    own_listen: bool = False
+    """Whether hsmctl's line `Listen` takes effect."""
     sockets: Sequence[tuple[str, int]] = ()
     """The addresses and ports on which the host accepts connections now."""
     installed: Integration | None = None
@@ -43,6 +47,42 @@ class OtherSites:
         found = next(self._conflicts(), None)
         return found or ok(TOPIC, f"no other site or listener on port {self._port} is hidden")
 
+    def findings(self) -> Iterator[Finding]:
+        """Everything about a site that is installed."""
+        yield self.finding()
+        yield from self.obstacles()
+        if self.lacks_listen:
+            yield bad("site", f"Apache has no line Listen for port {self._port}", self.one.command("apply"))
+
+    def obstacles(self) -> Iterator[Finding]:
+        """Why clients would not get the site of the integration."""
+        one, path, port = self.one, site_path(self.one), self._port
+        if one.product not in (Product.NGINX, Product.APACHE):
+            return
+        own = [each for each in self.listeners if each.file == path and each.site]
+        if not own:
+            files = f"{posixpath.dirname(path)}/*.conf"
+            line = (
+                f"'include {files};' to the http block of"
+                if one.product is Product.NGINX
+                else f"'IncludeOptional {files}' to"
+            )
+            says = f"{one.product} does not read {path}: its configuration includes no sites from that folder"
+            yield bad("site", says, f"on {one.host}, add {line} {main_file(one)}")
+        elif any(each.proxied for each in own):
+            says = "RemoteIPProxyProtocol is on for all sites, so a client without the PROXY protocol gets no answer"
+            yield bad("site", says, "move that line into the virtual hosts behind the load balancer")
+        elif proxied := next((each for each in self._beside if each.proxied), None):
+            says = f"{proxied} expects the PROXY protocol on port {port}, which holds for every site of that port"
+            yield bad("site", says, self._moving(proxied))
+        listens = (each for each in self.listens if each.on(port) and not each.conditional)
+        if not self.has_listen and (
+            other := next((each for each in listens if overlap(each.address, self._address)), None)
+        ):
+            address = f"[{other.address}]" if ":" in other.address else other.address
+            says = f"{other} opens port {port} only on {address}, and Apache refuses a second Listen for it"
+            yield bad("site", says, f"--listen {address}:{port}, or another port")
+
     def warnings(self) -> Iterator[str]:
         """Which site has answered names that are new to the port."""
         had = self.installed.server_names if self.installed and self.installed.listen == self.one.listen else ()
@@ -53,10 +93,15 @@ class OtherSites:
     @property
     def has_listen(self) -> bool:
         """Whether Apache opens the port without a line of hsmctl."""
-        return any(
-            each.on(self._port) and each.address in (ANY, self._address) and not each.conditional
-            for each in self.listens
-        )
+        reached = (ANY, self._address, "127.0.0.1" if self._address == ANY else ANY)
+        return any(each.on(self._port) and each.address in reached and not each.conditional for each in self.listens)
+
+    @property
+    def lacks_listen(self) -> bool:
+        """Whether no line of Apache can open the port."""
+        others = any(each.on(self._port) and overlap(each.address, self._address) for each in self.listens)
+        read = any(each.file == site_path(self.one) for each in self.listeners)
+        return self.one.product is Product.APACHE and read and not (others or self.own_listen)
 
     @property
     def _port(self) -> int:

@@ -91,10 +91,10 @@ def _apache_tls(integration: Integration) -> Iterator[str]:
 
 
 def _apache_server(integration: Integration) -> Iterator[str]:
-    """Modules and port. Where mod_ssl is enabled, the package listens on 443, and a second Listen is an error."""
+    """Modules and port. With mod_ssl enabled the package listens on 443, and a second Listen is an error."""
     listen = f"Listen {integration.listen} https"
     if not integration.shares_port:
-        yield _unless_loaded("ssl", listen) if integration.port == "443" else listen
+        yield _unless_loaded("ssl", listen) if integration.port == "443" and not integration.opens_port else listen
     folder = "modules" if integration.home == "/etc/httpd" else "/usr/lib/apache2/modules"
     for module in ("ssl", "proxy", "proxy_http", "headers") if integration.upstream else ("ssl", "alias"):
         yield _unless_loaded(module, f"LoadModule {module}_module {folder}/mod_{module}.so")

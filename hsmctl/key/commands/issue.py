@@ -127,7 +127,13 @@ def issue_certificate(
         written_to=done.written_to,
         text=done.text,
     )
-    return session.show(ISSUED, shown, warnings=issued.warnings)
+    warnings = list(issued.warnings)
+    if chain and issued.missing_issuer:
+        warnings.append(
+            f"the chain lacks the issuer {issued.missing_issuer}: unless that is a root that clients trust, "
+            "add this intermediate certificate to the file of --ca-cert"
+        )
+    return session.show(ISSUED, shown, warnings=tuple(warnings))
 
 
 def _lines(done: CertificateWritten, _: Page) -> list[str]:

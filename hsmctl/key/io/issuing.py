@@ -21,6 +21,7 @@ from hsmctl.key.io.certificates import (
     key_usage,
     new_certificate,
 )
+from hsmctl.key.io.chains import CertificateChain, is_root
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
 from hsmctl.key.io.public_keys import RSA_PSS_OID
 from hsmctl.key.io.subjects import parse_subject
@@ -59,9 +60,11 @@ class CheckedRequest:
         Raises:
             Conflict: The CA's certificate does not permit it.
         """
-        authorities = _path([x509.load_der_x509_certificate(each) for each in chain])
-        issuer = authorities[0]
+        issuer, *others = (x509.load_der_x509_certificate(each) for each in chain)
+        authorities = CertificateChain.of(issuer, others, now)
         _check_issuer(issuer, self._order, now)
+        if fault := authorities.fault(now, 2 if self._order.profile is CertificateProfile.CA else 1):
+            raise Conflict("the chain of the CA is not valid", fault, "give its current chain with --ca-cert FILE")
         key = key_on_token(certified_key(chain[0]), sign)
         end = self._order.expiry(now, issuer.not_valid_after_utc)
         builder = new_certificate(self._subject, self._request.public_key(), now, end).issuer_name(issuer.subject)
@@ -73,13 +76,14 @@ class CheckedRequest:
         for value, critical in self._extensions():
             builder = builder.add_extension(value, critical)
         made = builder.sign(key, signature_hash(key, self._order.hash))
-        sent = [made, *(each for each in authorities if each.subject != each.issuer)]
+        sent = [made, *(() if is_root(issuer) else (issuer,)), *authorities.sent]
         return IssuedCertificate(
             pem=made.public_bytes(Encoding.PEM),
             chain=b"".join(each.public_bytes(Encoding.PEM) for each in sent),
             facts=certificate_facts(made.public_bytes(Encoding.DER)),
             names=tuple(str(name.value) for name in self._names or ()),
             warnings=tuple(self._warnings(issuer, end)),
+            missing_issuer=authorities.missing,
         )
 
     def _alternative_names(self) -> x509.SubjectAlternativeName | None:
@@ -168,12 +172,3 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
     if order.profile is CertificateProfile.CA and levels is not None and order.path_length >= levels:
         hint = f"--path-length {levels - 1}" if levels else "issue it with a CA that is higher in the chain"
         raise Conflict(what, f"its path length is {levels}, which does not permit this CA", hint)
-
-
-def _path(certificates: Sequence[x509.Certificate]) -> list[x509.Certificate]:
-    """The first certificate, followed by its issuers as far as they are among the others."""
-    path, others = [certificates[0]], {each.subject: each for each in certificates}
-    others.pop(path[0].subject)
-    while path[-1].issuer in others:
-        path.append(others.pop(path[-1].issuer))
-    return path

@@ -63,3 +63,5 @@ class IssuedCertificate:
     names: tuple[str, ...]
     """The subject's alternative names."""
     warnings: tuple[str, ...]
+    missing_issuer: str = ""
+    """The issuer at which the chain breaks off; empty if it was verified up to a root."""

@@ -22,7 +22,7 @@ from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceProcess
 AWS_MODULE = "/opt/cloudhsm/lib/libcloudhsm_pkcs11.so"
 BARE = {
     "/etc/nginx/nginx.conf": HostFile("user www-data;\nhttp { include conf.d/*.conf; }\n"),
-    "/etc/httpd/conf/httpd.conf": HostFile("User apache\n"),
+    "/etc/httpd/conf/httpd.conf": HostFile("User apache\nIncludeOptional conf.d/*.conf\n"),
     "/etc/haproxy/haproxy.cfg": HostFile("global\n\tchroot /var/lib/haproxy\n\tuser haproxy\n"),
     "/etc/tomcat10/server.xml": HostFile("<Server>\n  <Service>\n  </Service>\n</Server>\n", 0o640),
     "/etc/oratab": HostFile("# comment\n+ASM:/u01/grid:N\nORCL:/u01/db:Y\n"),
@@ -35,6 +35,7 @@ SOFTWARE = HostSoftware(
     openssl_file="/etc/pki/tls/openssl.cnf",
     haproxy="2.8.3",
     java_providers=12,
+    java_compiler="17.0.2",
     files=(
         *("/usr/lib64/ossl-modules/pkcs11.so", "/usr/lib64/engines-3/pkcs11.so", "/opt/cloudhsm/java/cloudhsm-5.jar"),
         *("/opt/cloudhsm/lib/libcloudhsm_openssl_provider.so", "/opt/cloudhsm/lib/libcloudhsm_openssl_engine.so"),

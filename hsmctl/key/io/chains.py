@@ -1,0 +1,88 @@
+"""Finds the issuers of a certificate by their signatures, and checks that they may issue it (RFC 5280, 6.1)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+from hsmctl.base.text_format import printable
+from hsmctl.key.io.certificates import extension, is_authority
+
+
+@dataclass(frozen=True, slots=True)
+class CertificateChain:
+    """A certificate, followed by the issuers whose signatures were verified."""
+
+    path: tuple[x509.Certificate, ...]
+    unused: tuple[x509.Certificate, ...]
+
+    @classmethod
+    def of(cls, first: x509.Certificate, others: Sequence[x509.Certificate], now: datetime) -> CertificateChain:
+        """Of several certificates of one issuer it takes a valid one, cross-signed rather than self-signed."""
+        path, left = [first], [each for each in dict.fromkeys(others) if each != first]
+        while not is_root(path[-1]) and (issuers := [each for each in left if _signed_by(path[-1], each)]):
+            best = max(issuers, key=lambda one: (_is_valid(one, now), not is_root(one), one.not_valid_after_utc))
+            path.append(best)
+            left.remove(best)
+        return cls(tuple(path), tuple(left))
+
+    @property
+    def sent(self) -> tuple[x509.Certificate, ...]:
+        """What a TLS server sends of the issuers: all except the root."""
+        return tuple(each for each in self.path[1:] if not is_root(each))
+
+    @property
+    def missing(self) -> str:
+        """The name of the issuer at which it breaks off; empty if it ends in a root."""
+        return "" if is_root(self.path[-1]) else printable(self.path[-1].issuer.rfc4514_string())
+
+    def fault(self, now: datetime, new_levels: int = 0) -> str:
+        """Why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 if that is for a CA."""
+        top = self.path[-1]
+        if self.missing and any(each.subject == top.issuer for each in self.unused):
+            return f"the signature of {_name(top)} is not by the key of the given {self.missing}"
+        for place, issuer in enumerate(self.path[1:]):
+            constraints, usage = extension(issuer, x509.BasicConstraints), extension(issuer, x509.KeyUsage)
+            if not _is_valid(issuer, now):
+                span = f"from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
+                return f"the issuer {_name(issuer)} is valid only {span}"
+            old_root = issuer.version is x509.Version.v1 and is_root(issuer)
+            if not (is_authority(issuer) or old_root) or (usage and not usage.key_cert_sign):
+                return f"the issuer {_name(issuer)} is not a CA certificate"
+            below = new_levels + sum(each.subject != each.issuer for each in self.path[1 : place + 1])
+            if constraints and constraints.path_length is not None and below > constraints.path_length:
+                return (
+                    f"the issuer {_name(issuer)} permits {constraints.path_length} levels of CAs below it, not {below}"
+                )
+        return ""
+
+
+def is_root(certificate: x509.Certificate) -> bool:
+    """Whether it is self-signed. Clients do not verify that signature, so one with SHA-1 counts too."""
+    try:
+        certificate.verify_directly_issued_by(certificate)
+    except InvalidSignature:
+        return False
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return certificate.subject == certificate.issuer
+    return True
+
+
+def _signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def _is_valid(certificate: x509.Certificate, now: datetime) -> bool:
+    return certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
+
+
+def _name(certificate: x509.Certificate) -> str:
+    return printable(certificate.subject.rfc4514_string())
