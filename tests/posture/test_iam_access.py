@@ -1,58 +1,60 @@
-"""What policies allow, as IAM evaluates them."""
+"""Conditions are evaluated as the IAM user guide describes its operators, missing keys and variables."""
 
 from __future__ import annotations
 
 import pytest
 
 from hsmctl.posture.rules.iam_access import Access, access
-from hsmctl.posture.rules.identity import PolicyStatement, Principal
+from hsmctl.posture.rules.iam_conditions import met
+from hsmctl.posture.rules.identity import Condition, Principal, statements_of
 
-DELETE = "cloudhsm:DeleteCluster"
-
-
-def says(*, allows: bool = True, actions: tuple[str, ...] = ("*",), **more: object) -> PolicyStatement:
-    return PolicyStatement(allows=allows, actions=actions, **more)  # type: ignore[arg-type]
+REQUEST = {"name": "Ann", "number": "10", "ip": "203.0.113.7", "time": "2026-01-01T00:00:00Z", "lacking": None}
 
 
 @pytest.mark.parametrize(
-    ("statements", "found"),
+    ("operator", "key", "values", "found"),
     [
-        ((), Access.NO),
-        ((says(),), Access.YES),
-        ((says(actions=("cloudhsm:D*",)),), Access.YES),
-        ((says(actions=("CloudHSM:deleteCLUSTER",)),), Access.YES),
-        ((says(actions=("cloudhsm:Describe*",)),), Access.NO),
-        ((says(actions=(), not_actions=("iam:*",)),), Access.YES),
-        ((says(actions=(), not_actions=("cloudhsm:*",)),), Access.NO),
-        ((says(has_condition=True, guarded=True),), Access.CONDITIONAL),
-        ((says(has_condition=True),), Access.YES),
-        ((says(resources=("arn:aws:cloudhsm:*",)),), Access.YES),
-        ((says(has_condition=True), says()), Access.YES),
-        ((says(), says(allows=False, actions=("cloudhsm:*",))), Access.NO),
-        ((says(), says(allows=False, has_condition=True, guarded=True)), Access.CONDITIONAL),
-        ((says(), says(allows=False, has_condition=True)), Access.YES),
-        ((says(), says(allows=False, resources=("arn:aws:cloudhsm:*:*:cluster/cluster-a",))), Access.YES),
-        ((says(resources=("arn:aws:s3:::*",)),), Access.NO),
-        ((says(resources=("arn:aws:cloudhsm:*:1:cluster/cluster-a",)),), Access.YES),
+        ("StringEquals", "NAME", "Bob Ann", True),
+        ("StringEquals", "name", "ann", False),
+        ("StringEqualsIgnoreCase", "name", "ann", True),
+        ("StringNotEquals", "name", "Bob Ann", False),
+        ("StringLike", "name", "A?n*", True),
+        ("StringLike", "name", "[A]n*", False),
+        ("StringEquals", "name", "${name}", True),
+        ("StringEquals", "name", "${lacking}", False),
+        ("StringEquals", "name", "${lacking,'Ann'}", True),
+        ("StringEquals", "name", "${other}", None),
+        ("NumericLessThan", "number", "9", False),
+        ("NumericLessThan", "number", "nine", None),
+        ("DateGreaterThan", "time", "2025-12-31", True),
+        ("IpAddress", "ip", "203.0.113.0/24", True),
+        ("NotIpAddress", "ip", "2001:db8::/32", True),
+        ("NumericGreaterThan", "lacking", "3600", False),
+        ("NumericLessThanIfExists", "lacking", "3600", True),
+        ("StringNotEquals", "lacking", "x", True),
+        ("ForAllValues:StringEquals", "lacking", "x", True),
+        ("ForAnyValue:StringNotEquals", "lacking", "x", False),
+        ("Null", "lacking", "true", True),
+        ("Null", "name", "true", False),
+        ("StringEquals", "other", "x", None),
+        ("BinaryEquals", "name", "QW5u", None),
     ],
 )
-def test_statements_are_evaluated_as_iam_does(statements: tuple[PolicyStatement, ...], found: Access) -> None:
-    assert access(Principal(name="role/ops", statements=statements), DELETE) is found
+def test_a_condition_is_met_not_met_or_unknown(operator, key, values, found) -> None:
+    assert met(Condition(operator, key, tuple(values.split())), REQUEST, wanted=True) is found
 
 
-def test_a_boundary_can_only_take_away() -> None:
-    narrow = (says(actions=("s3:*",)),)
-    assert access(Principal(name="role/ops", statements=(says(),), boundary=narrow), DELETE) is Access.NO
-    assert access(Principal(name="role/ops", statements=(), boundary=(says(),)), DELETE) is Access.NO
-
-
-def test_the_right_to_one_secret_is_no_right_to_all() -> None:
-    one = says(actions=("secretsmanager:*",), resources=("arn:aws:secretsmanager:eu-central-1:1:secret:app-x",))
-    app = Principal(name="role/app", statements=(one,))
-    assert access(app, "secretsmanager:GetSecretValue", to_all=True) is Access.NO
-    assert access(app, "secretsmanager:GetSecretValue") is Access.YES
-
-
-def test_a_wildcard_for_the_name_is_a_right_to_all_secrets():
-    app = Principal(name="role/app", statements=(says(resources=("arn:aws:secretsmanager:*:1:secret:*",)),))
-    assert access(app, "secretsmanager:GetSecretValue", to_all=True) is Access.YES
+@pytest.mark.parametrize(
+    ("more", "found"),
+    [
+        ({}, Access.YES),
+        ({"Action": "s3:*"}, Access.NO),
+        ({"Resource": "arn:aws:s3:::*"}, Access.NO),
+        ({"Resource": "arn:aws:cloudhsm:*:1:cluster/cluster-a"}, Access.YES),
+        ({"Condition": {"Bool": {"aws:MultiFactorAuthPresent": True}}}, Access.CONDITIONAL),
+        ({"Condition": {"IpAddress": {"aws:SourceIp": "0.0.0.0/0"}}}, Access.YES),
+    ],
+)
+def test_a_snapshot_says_whether_an_action_needs_a_condition(more, found) -> None:
+    statements = statements_of({"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*", **more}})
+    assert access(Principal(name="role/ops", statements=statements), "cloudhsm:DeleteCluster") is found

@@ -8,7 +8,7 @@ from datetime import date, timedelta
 from typing import Any
 
 import pytest
-from support.posture.memory_account import FakeAccount
+from support.posture.memory_account import PROFILE, FakeAccount
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, seed_keys, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState
@@ -136,6 +136,7 @@ CLUSTER_WELL = ClusterFacts(
     keys=Ok(keys()),
 )
 OPERATOR = PolicyStatement(allows=True, actions=("cloudhsm:Describe*", "ec2:Describe*"))
+HOST_ROLE = Principal(name="role/app", statements=(OPERATOR,), profiles=(PROFILE,))
 TRAIL = Trail(
     name="all",
     is_logging=True,
@@ -151,8 +152,8 @@ ACCOUNT_WELL = AccountFacts(
     at=NOW,
     root=Ok(RootUser(has_mfa=True, has_access_keys=False)),
     users=Ok((IamUser(name="alice", has_password=True, has_mfa=True, keys_since=(NOW - timedelta(days=9),)),)),
-    principals=Ok((Principal(name="role/ops", statements=(OPERATOR,)),)),
-    host_roles=Ok({"i-0a1b2c3d": "arn:aws:iam::111122223333:instance-profile/app"}),
+    principals=Ok((HOST_ROLE,)),
+    host_roles=Ok({"i-0a1b2c3d": PROFILE}),
     trails=Ok((TRAIL,)),
     watches=Ok(FakeAccount().watches()),
 )
@@ -165,7 +166,7 @@ def opened() -> NetworkAccess:
 
 
 def may(*actions: str) -> Ok[tuple[Principal, ...]]:
-    return Ok((Principal(name="role/ops", statements=(PolicyStatement(allows=True, actions=actions),)),))
+    return Ok((HOST_ROLE, Principal(name="role/ops", statements=(PolicyStatement(allows=True, actions=actions),))))
 
 
 BAD: Mapping[str, Mapping[str, Any]] = {
@@ -216,7 +217,7 @@ BAD: Mapping[str, Mapping[str, Any]] = {
     "IA-07": {"host_roles": Ok({"i-0a1b2c3d": ""})},
     "IA-08": {"principals": may("cloudhsm:Put*")},
     "IA-09": {"principals": may("cloudhsm:DeleteHsm", "cloudtrail:*")},
-    "IA-10": {"principals": Ok((Principal(name="user/alice", statements=(OPERATOR,)),))},
+    "IA-10": {"principals": Ok((HOST_ROLE, Principal(name="user/alice", statements=(OPERATOR,))))},
     "LG-01": {"trails": Ok((replace(TRAIL, is_logging=False),))},
     "LG-02": {"trails": Ok((replace(TRAIL, is_validated=False),))},
     "LG-03": {"trails": Ok((replace(TRAIL, kept_days=90),))},

@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import UTC, datetime
 
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 from hsmctl.lab.aws.router import Gap
@@ -23,6 +24,7 @@ def gaps(account_id: str, access_key_id: str, rest: AwsService) -> Mapping[tuple
     return {
         ("sts", "GetCallerIdentity"): caller,
         ("iam", "GetAccountSummary"): lambda call: _with_root_mfa(rest.answer(call)),
+        ("iam", "GetCredentialReport"): lambda call: _written_now(rest.answer(call)),
         ("monitoring", "ListMetrics"): lambda call: _each_metric_once(rest.answer(call)),
     }
 
@@ -42,6 +44,12 @@ def _with_root_mfa(answer: Answer) -> Answer:
     """The account's summary with MFA for the root user, which nobody can switch on through moto."""
     off, on = (b"<key>AccountMFAEnabled</key><value>%d</value>" % value for value in (0, 1))
     return replace(answer, body=re.sub(rb">\s+<", b"><", answer.body).replace(off, on))
+
+
+def _written_now(answer: Answer) -> Answer:
+    """The credential report with its true time: moto writes it for each request, and dates it 2015."""
+    now = f"<GeneratedTime>{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}".encode()
+    return replace(answer, body=re.sub(rb"<GeneratedTime>[^<]*", now, answer.body))
 
 
 def _each_metric_once(answer: Answer) -> Answer:

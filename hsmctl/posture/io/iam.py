@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from typing import Any
 
@@ -14,7 +15,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.aws.partition import iam_region
 from hsmctl.base.errors import Unreachable
 from hsmctl.connection import Connection, Service
-from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
+from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser, statements_of
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 _OF_SERVICES = "/aws-service-role/"
@@ -22,7 +23,8 @@ _OF_SERVICES = "/aws-service-role/"
 _ROOT = "<root_account>"
 _REPORT_TRIES = 20
 _KINDS = ["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"]
-_ABOUT_CALLER = ("aws:multifactorauthage", "aws:sourceip", "aws:sourcevpc", "aws:vpcsourceip", "aws:sourceidentity")
+_PAGE = 1000
+_JUST_NOW = timedelta(minutes=5)
 
 Policies = Mapping[str, tuple[PolicyStatement, ...]]
 
@@ -35,7 +37,9 @@ class AwsAccountAccess(Service):
         with translated("iam:GetAccountSummary"):
             found = self._iam.get_account_summary()["SummaryMap"]
         return RootUser(
-            has_mfa=bool(found.get("AccountMFAEnabled")), has_access_keys=bool(found.get("AccountAccessKeysPresent"))
+            has_mfa=bool(found.get("AccountMFAEnabled")),
+            has_access_keys=bool(found.get("AccountAccessKeysPresent")),
+            has_password=bool(found.get("AccountPasswordPresent", True)),
         )
 
     def users(self) -> tuple[IamUser, ...]:
@@ -52,14 +56,17 @@ class AwsAccountAccess(Service):
         else:
             raise Unreachable("iam:GenerateCredentialReport", "IAM is still writing the report", "try again")
         with translated("iam:GetCredentialReport"):
-            text = self._iam.get_credential_report()["Content"].decode()
-        return tuple(_user(row) for row in csv.DictReader(io.StringIO(text)) if row["user"] != _ROOT)
+            report = self._iam.get_credential_report()
+        written = report["GeneratedTime"].astimezone(UTC)
+        reported = written if self.clock.now() - written > _JUST_NOW else None
+        rows = csv.DictReader(io.StringIO(report["Content"].decode()))
+        return tuple(_user(row, reported) for row in rows if row["user"] != _ROOT)
 
     def principals(self) -> tuple[Principal, ...]:
-        """All users and roles with their policies, without the roles that only AWS services can use."""
+        """All users, groups and roles with their policies, without the roles that only AWS services can use."""
         found: dict[str, list[dict[str, Any]]] = {}
         with translated("iam:GetAccountAuthorizationDetails"):
-            asked: dict[str, Any] = {"Filter": _KINDS}
+            asked: dict[str, Any] = {"Filter": _KINDS, "MaxItems": _PAGE}
             while True:
                 page = self._iam.get_account_authorization_details(**asked)
                 for name, rows in page.items():
@@ -71,7 +78,7 @@ class AwsAccountAccess(Service):
         return tuple(_principals(found))
 
     def host_roles(self, instance_ids: Sequence[str]) -> Mapping[str, str]:
-        """The role of each instance, "" if it has none."""
+        """The instance profile of each instance, "" if it has none."""
         if not instance_ids:
             return {}
         with translated("ec2:DescribeInstances"):
@@ -84,87 +91,68 @@ class AwsAccountAccess(Service):
         return self.aws.client("iam")
 
 
-def _user(row: Mapping[str, str]) -> IamUser:
+def _user(row: Mapping[str, str], reported: datetime | None) -> IamUser:
     """A row of the credential report (IAM user guide, credential reports)."""
     since = [row[f"access_key_{each}_last_rotated"] for each in (1, 2) if row[f"access_key_{each}_active"] == "true"]
     return IamUser(
         name=row["user"],
         has_password=row["password_enabled"] == "true",  # noqa: S105 - a column
         has_mfa=row["mfa_active"] == "true",
-        keys_since=tuple(datetime.fromisoformat(each) for each in since if each != "N/A"),
+        keys_since=tuple(None if each == "N/A" else datetime.fromisoformat(each) for each in since),
+        reported=reported,
     )
 
 
 def _principals(found: Mapping[str, list[dict[str, Any]]]) -> Iterator[Principal]:
-    managed = {row["Arn"]: tuple(_of_versions(row.get("PolicyVersionList", ()))) for row in found.get("Policies", ())}
-    groups = {
-        row["GroupName"]: tuple(_attached(row, "GroupPolicyList", managed)) for row in found.get("GroupDetailList", ())
+    managed = {
+        row["Arn"]: statements_of(version["Document"], row["Arn"].rpartition("/")[2], row["Arn"])
+        for row in found.get("Policies", ())
+        for version in row.get("PolicyVersionList", ())
+        if version.get("IsDefaultVersion")
     }
+    groups = {row["GroupName"]: _principal("Group", row, managed) for row in found.get("GroupDetailList", ())}
+    yield from groups.values()
     for row in found.get("UserDetailList", ()):
-        own = tuple(_attached(row, "UserPolicyList", managed))
-        shared = tuple(each for name in row.get("GroupList", ()) for each in groups.get(name, ()))
-        yield _principal(f"user/{row['UserName']}", row, (*own, *shared), managed)
+        user = _principal("User", row, managed)
+        its = [
+            groups.get(name) or Principal(name=f"group/{name}", statements=_unread(f"the group {name}"))
+            for name in row.get("GroupList", ())
+        ]
+        yield replace(
+            user,
+            statements=tuple(each for holder in (user, *its) for each in holder.statements),
+            groups=tuple(group.arn for group in its),
+            attached={policy: arn for holder in (*its, user) for policy, arn in holder.attached.items()},
+        )
     for row in found.get("RoleDetailList", ()):
         if not row.get("Path", "").startswith(_OF_SERVICES):
-            own = tuple(_attached(row, "RolePolicyList", managed))
-            yield _principal(f"role/{row['RoleName']}", row, own, managed)
+            yield _principal("Role", row, managed)
 
 
-def _principal(
-    name: str, row: Mapping[str, Any], statements: tuple[PolicyStatement, ...], managed: Policies
-) -> Principal:
-    """The principal; a boundary whose policy is not in the answer is taken to limit nothing."""
+def _principal(kind: str, row: Mapping[str, Any], managed: Policies) -> Principal:
+    """A user, group or role with its own inline and attached policies."""
+    arn = row["Arn"]
+    attached = [each["PolicyArn"] for each in row.get("AttachedManagedPolicies", ())]
+    inline = [
+        statements_of(each["PolicyDocument"], each["PolicyName"], arn) for each in row.get(f"{kind}PolicyList", ())
+    ]
+    policies = (*inline, *(managed.get(each) or _unread(each) for each in attached))
     boundary = row.get("PermissionsBoundary", {}).get("PermissionsBoundaryArn")
-    limit = None if boundary is None else managed.get(boundary, statements)
-    return Principal(name=name, statements=statements, boundary=limit)
+    return Principal(
+        name=f"{kind.lower()}/{row[f'{kind}Name']}",
+        arn=arn,
+        statements=tuple(each for policy in policies for each in policy),
+        boundary=managed.get(boundary) or _unread(boundary) if boundary else None,
+        attached=dict.fromkeys(attached, arn),
+        tags={each["Key"]: each["Value"] for each in row.get("Tags", ())},
+        trust_policy=row.get("AssumeRolePolicyDocument") or {},
+        profiles=tuple(each["Arn"] for each in row.get("InstanceProfileList", ())),
+    )
 
 
-def _attached(row: Mapping[str, Any], inline: str, managed: Policies) -> Iterator[PolicyStatement]:
-    """The statements of the inline and the attached policies of a user, group or role."""
-    for policy in row.get(inline, ()):
-        yield from _statements(policy["PolicyDocument"])
-    for policy in row.get("AttachedManagedPolicies", ()):
-        yield from managed.get(policy["PolicyArn"], ())
-
-
-def _of_versions(versions: Iterable[Mapping[str, Any]]) -> Iterator[PolicyStatement]:
-    for version in versions:
-        if version.get("IsDefaultVersion"):
-            yield from _statements(version["Document"])
-
-
-def _statements(document: Mapping[str, Any]) -> Iterator[PolicyStatement]:
-    for raw in _listed(document.get("Statement", ())):
-        yield PolicyStatement(
-            allows=raw.get("Effect") == "Allow",
-            actions=tuple(_listed(raw.get("Action", ()))),
-            not_actions=tuple(_listed(raw.get("NotAction", ()))),
-            resources=tuple(_listed(raw.get("Resource", ()))),
-            has_condition=bool(raw.get("Condition")),
-            guarded=any(_is_guard(raw, *each) for each in _conditions(raw)),
-        )
-
-
-def _conditions(statement: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
-    """Operator, key and values of each condition, in lower case."""
-    for operator, keys in statement.get("Condition", {}).items():
-        yield from ((operator.lower(), key.lower(), str(values).lower()) for key, values in keys.items())
-
-
-def _is_guard(statement: Mapping[str, Any], operator: str, key: str, values: str) -> bool:
-    """Whether the condition stops a stolen session or access key.
-
-    Requests with an access key lack the MFA key altogether, so a denial needs IfExists, and a grant must not have it.
-    """
-    if key != "aws:multifactorauthpresent":
-        return key.startswith(_ABOUT_CALLER)
-    if statement.get("Effect") == "Allow":
-        return operator == "bool" and "false" not in values
-    return operator == "boolifexists" and "false" in values
-
-
-def _listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - IAM writes one value or a list
-    return [value] if isinstance(value, str | dict) else list(value)
+def _unread(name: str) -> tuple[PolicyStatement, ...]:
+    """Stands for a policy that is missing from the answer, and may allow anything."""
+    return (PolicyStatement(allows=True, actions=("*",), source=name, doubt=f"IAM did not return {name}"),)
 
 
 def iam_trail(connection: Connection) -> AwsCloudTrail:

@@ -12,7 +12,7 @@ IAM_RULES = (
         _CRITICAL,
         "the account's root user has MFA and no access keys",
         "anyone with its password or key can delete every cluster and backup",
-        "sign in as root: IAM, Security credentials",
+        "sign in as root and open Security credentials: assign an MFA device, and delete the access keys",
         "CIS AWS 2.3 and 2.4 (v6.0); AWS FSBP IAM.4, IAM.9",
     ),
     rule(
@@ -20,7 +20,7 @@ IAM_RULES = (
         _HIGH,
         "every user with a console password has MFA",
         "a stolen password is enough to act in the account",
-        "aws iam enable-mfa-device --user-name NAME",
+        "assign the user an MFA device",
         "CIS AWS 2.9 (v6.0); AWS FSBP IAM.5",
     ),
     rule(
@@ -28,7 +28,7 @@ IAM_RULES = (
         _MEDIUM,
         "access keys are not older than 90 days",
         "old keys remain in files and backups; roles need none",
-        "use a role or IAM Identity Center, then: aws iam delete-access-key",
+        "use a role or IAM Identity Center, then deactivate the key",
         "CIS AWS 2.13 (v6.0); AWS FSBP IAM.3",
     ),
     rule(
@@ -60,7 +60,7 @@ IAM_RULES = (
         _MEDIUM,
         "client hosts in AWS use a role",
         "they need access keys in files to read the cluster's addresses",
-        "aws ec2 associate-iam-instance-profile --instance-id ID --iam-instance-profile Name=NAME",
+        "give the instance a role",
         "NIST SP 800-53 IA-5; AWS FSBP IAM.3",
     ),
     rule(
@@ -84,7 +84,7 @@ IAM_RULES = (
         _MEDIUM,
         "CloudHSM is used through roles, not with access keys of users",
         "an access key works from anywhere until it is deleted",
-        "use a role or IAM Identity Center, then: aws iam delete-access-key",
+        "use a role or IAM Identity Center, then deactivate the key",
         "NIST SP 800-53 IA-5",
     ),
 )

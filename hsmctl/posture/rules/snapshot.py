@@ -205,7 +205,7 @@ def _principals(principals: Sequence[Principal]) -> _Found:
     for principal in principals:
         allowed = {action: access(principal, action) for action in WATCHED}
         known = {action: _ACCESS[level] for action, level in allowed.items() if level is not Access.NO}
-        if known:
+        if known and principal.kind != "group":
             yield ObjectKind.PRINCIPAL, principal.name, known
 
 

@@ -13,6 +13,8 @@ from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm,
 from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
 from hsmctl.posture.rules.log_rules import DELETIONS
 
+PROFILE = "arn:aws:iam::111122223333:instance-profile/app"
+
 
 @dataclass
 class FakeAccount:
@@ -50,10 +52,13 @@ class FakeAccount:
 
     def principals(self) -> tuple[Principal, ...]:
         self._check()
-        return tuple(Principal(name=name, statements=statements) for name, statements in self.policies.items())
+        return tuple(
+            Principal(name=name, statements=statements, profiles=(PROFILE,))
+            for name, statements in self.policies.items()
+        )
 
     def host_roles(self, instance_ids: Sequence[str]) -> Mapping[str, str]:
-        return dict.fromkeys(instance_ids, "arn:aws:iam::111122223333:instance-profile/app")
+        return dict.fromkeys(instance_ids, PROFILE)
 
     def trails(self) -> tuple[Trail, ...]:
         return (self.trail,)
