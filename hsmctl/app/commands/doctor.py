@@ -1,11 +1,13 @@
-"""`doctor`: check the installation of hsmctl on this machine, with a next step for each problem."""
+"""`doctor`: check the installation of hsmctl and what it assumes about AWS, with a next step for each problem."""
 
 from __future__ import annotations
 
+import json
 import re
 import stat
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -14,19 +16,24 @@ from typing import TYPE_CHECKING
 
 import click
 
+from hsmctl import __version__
+from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.extras import install_command, packages, system_install_command
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.marks import Mark
+from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.settings_hints import hint_lines
 from hsmctl.base.settings_loader import config_path, read
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.text_format import counted, shell_word
+from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
+from hsmctl.cli.table import Column, table, wrapped
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
 
 if TYPE_CHECKING:
+    from hsmctl.app.assumptions import Tested
     from hsmctl.state.io.state_check import StateProblem
 
 SOFTHSM_FOLDERS = (
@@ -39,9 +46,15 @@ SOFTHSM_FOLDERS = (
 """Folders in which distributions install SoftHSM; the lab searches the same ones."""
 _HOMEBREW = "/opt/homebrew/lib"
 """Homebrew's folder on Apple silicon; on Intel it is /usr/local/lib."""
-
-
-_MARKS = {FindingLevel.OK: Mark.PROVED, FindingLevel.WARN: Mark.ATTENTION, FindingLevel.BAD: Mark.BAD}
+_REPORT = FileKind(earlier=rb'\{\s*"hsmctl_doctor":')
+_ASSUMPTION = "assumption "
+_OUTCOMES = {
+    FindingLevel.BAD: "failed",
+    FindingLevel.WARN: "with a warning",
+    FindingLevel.UNKNOWN: "not tested",
+    FindingLevel.OK: "passed",
+}
+_USUAL_SECONDS, _SECONDS_TO_PRINT = 300.0, 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,17 +67,89 @@ class CheckResult:
     next_step: str | None = None
 
 
-@verb("doctor", "hsmctl doctor", "hsmctl -c prod doctor -o json", "hsmctl doctor --repair")
+@verb("doctor", "hsmctl doctor", "hsmctl -c prod doctor --out report.json", "hsmctl doctor --repair")
+@click.option("--repair", is_flag=True, help="Fix the modes of state files, and accept damaged lines of the journal.")
 @click.option(
-    "--repair", is_flag=True, help="Close state files to other users; stop warning of damaged lines of the journal."
+    "--assumptions/--no-assumptions",
+    default=None,
+    help="Test what hsmctl assumes about CloudHSM. Default: if a context in AWS is chosen.",
 )
-def noun(session: Session, *, repair: bool) -> int:
-    """Check the installation, configuration, state and lab on this machine; exit 1 if something is broken."""
+@click.option(
+    "--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster to test. Default: the first with an ACTIVE HSM."
+)
+@click.option(
+    "--out",
+    type=OutputPath(_REPORT),
+    metavar="FILE",
+    help="Write the results without names, ids or secrets, for a bug report.",
+)
+def noun(session: Session, cluster: str | None, out: Path | None, *, repair: bool, assumptions: bool | None) -> int:
+    """Check the installation on this machine, and what hsmctl assumes about AWS.
+
+    With a context in AWS it tests the assumptions that `hsmctl help limits` lists: permissions, metrics, logs,
+    cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
+    Exit code 1: something is broken, or an assumption is wrong.
+
+    To check the configuration file in detail use `config check`, to test a token's mechanisms `token doctor`.
+    """
     if repair:
         _repair(session)
-    findings = tuple(_looked_at(session))
+    local = tuple(_looked_at(session))
+    wanted = _is_real(session, local) or cluster is not None if assumptions is None else assumptions
+    chosen, tested = _tested(session, cluster) if wanted else (None, {})
+    findings = (*local, *(_row(name, each) for name, each in tested.items()))
+    if out is not None:
+        write_output(out, _REPORT, _report(session, local, chosen, tested))
+        session.out.say(f"Wrote {out}: {counted(len(findings), 'result')} without names, ids or secrets")
     bad = any(finding.level is FindingLevel.BAD for finding in findings)
-    return session.show_local(VIEW, findings, code=ExitCode.NO if bad else ExitCode.OK)
+    warnings = ("the lab was tested, which proves nothing about AWS",) if chosen and session.names_lab else ()
+    return session.show_local(VIEW, findings, code=ExitCode.NO if bad else ExitCode.OK, warnings=warnings)
+
+
+def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
+    """Whether a context in AWS is chosen, and its credentials work."""
+    if any(each.what == "context" and each.level is not FindingLevel.OK for each in local):
+        return False
+    return bool(session.connection.context.name) and not session.connection.in_lab
+
+
+def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping[str, Tested]]:
+    """The cluster that was chosen, and the result for each assumption."""
+    from hsmctl.app.assumptions import Assumptions, Tested
+
+    try:
+        account = session.connection.account
+        clusters = [account.cluster(name)] if name else account.clusters()
+    except HsmctlError as error:
+        return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no cluster was read", error.hint, str(error))}
+    usable = [each for each in clusters if each.active_hsms and each.state is ClusterState.ACTIVE]
+    if not usable:
+        return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no ACTIVE cluster has an HSM", "hsmctl status")}
+    if len(usable) > 1:
+        session.out.say(f"Testing {usable[0].cluster_id}, 1 of {len(usable)} clusters (choose another with --cluster)")
+    seconds = float(str(session.typed.get("timeout", _USUAL_SECONDS))) - session.age() - _SECONDS_TO_PRINT
+    return usable[0], Assumptions(session.connection, usable[0], seconds).tested()
+
+
+def _row(name: str, tested: Tested) -> CheckResult:
+    says = f"{tested.says} ({tested.detail})" if tested.detail else tested.says
+    return CheckResult(level=tested.level, what=f"{_ASSUMPTION}{name}", says=says, next_step=tested.fix or None)
+
+
+def _report(
+    session: Session, local: Iterable[CheckResult], cluster: Cluster | None, tested: Mapping[str, Tested]
+) -> bytes:
+    """The file for a bug report; of the checks of this machine only the levels, because their texts have paths."""
+    document = {
+        "hsmctl_doctor": __version__,
+        "python": ".".join(map(str, sys.version_info[:3])),
+        "system": sys.platform,
+        "environment": "lab" if session.names_lab else "aws",
+        "cluster": cluster and {"hsm_type": cluster.hsm_type, "mode": cluster.mode, "hsms": len(cluster.active_hsms)},
+        "checks": [{"what": each.what, "level": each.level} for each in local],
+        "assumptions": [{"name": name, "level": each.level, "says": each.says} for name, each in tested.items()],
+    }
+    return f"{json.dumps(document, indent=2)}\n".encode()
 
 
 def _looked_at(session: Session) -> Iterator[CheckResult]:
@@ -214,15 +299,31 @@ def _lab(session: Session) -> CheckResult:
     return CheckResult(level=FindingLevel.OK, what="lab", says="not running", next_step="hsmctl lab up")
 
 
-def _lines(findings: tuple[CheckResult, ...], page: Page) -> list[str]:
+def _lines(findings: tuple[CheckResult, ...], page: Page) -> Iterator[str]:
     columns: tuple[Column[CheckResult], ...] = (
-        Column(title="", cell=lambda row: _MARKS[row.level].glyph),
+        Column(title="", cell=lambda row: row.level.mark.glyph),
         Column(title="", cell=lambda row: row.level),
         Column(title="CHECK", cell=lambda row: row.what),
         Column(title="RESULT", cell=lambda row: row.says),
         Column(title="NEXT STEP", cell=lambda row: row.next_step or ""),
     )
-    return table(columns, findings, wide=page.wide, width=page.width)
+    assumed = [each for each in findings if each.what.startswith(_ASSUMPTION)]
+    yield from table(columns, [each for each in findings if each not in assumed], wide=page.wide, width=page.width)
+    if assumed:
+        yield from _assumption_lines(assumed, page)
+
+
+def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[str]:
+    levels = Counter(each.level for each in assumed)
+    counts = ", ".join(f"{levels[level]} {word}" for level, word in _OUTCOMES.items() if levels[level])
+    yield from ("", f"Assumptions about CloudHSM: {counts}")
+    indent = max(len(each.what) for each in assumed) - len(_ASSUMPTION) + 4
+    for each in assumed:
+        name = f"{each.level.mark.glyph} {each.what.removeprefix(_ASSUMPTION)}"
+        yield from wrapped(name, each.says.split(), page.width, indent)
+        first, *toml = hint_lines(each.next_step or "")
+        yield from (f"{' ' * indent}{line}" for line in (f"Next: {first}", *toml) if first)
+    yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
 
 
 VIEW: View[tuple[CheckResult, ...]] = View(

@@ -40,6 +40,8 @@ _OBJECT = re.compile(r'\{\s*"')
 _MOST_BROKEN = 100
 """How many unreadable objects are skipped; each of them costs a pass over the whole text."""
 _DECODER = json.JSONDecoder()
+UNKNOWN_FORMAT = "update hsmctl"
+"""The hint of the errors about an answer that hsmctl cannot parse."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +75,7 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
         raise _without_envelope(what, stdout, stderr)
     code, data = envelope["error_code"], envelope.get("data")
     if isinstance(code, bool) or not isinstance(code, int):
-        raise Unreachable(f"{what}: unreadable answer", f"error_code is {code!r}", "update hsmctl")
+        raise Unreachable(f"{what}: unreadable answer", f"error_code is {code!r}", UNKNOWN_FORMAT)
     if code != 0:
         raise as_error(what, _sentence(data) or f"error_code {code}")
     return CliAnswer(data)
@@ -355,4 +357,4 @@ def _rest(entry: Mapping[str, Any], known: Collection[str]) -> Mapping[str, obje
 
 
 def _unreadable(what: str) -> Unreachable:
-    return Unreachable("cloudhsm-cli's answer cannot be read", f"it has no readable {what}", "update hsmctl")
+    return Unreachable("cloudhsm-cli's answer cannot be read", f"it has no readable {what}", UNKNOWN_FORMAT)

@@ -285,6 +285,9 @@ class MemoryConsole:
         )
         return ClientConfiguration(clusters=(entry,))
 
+    def isolated(self, logins: Sequence[Login]) -> None:
+        raise Denied(f"{self.host} does not allow namespaces", "it is in memory")
+
     def activate(self, password: Secret) -> None:
         if all(user.role != "unactivated-admin" for user in self.users()):
             raise Conflict(f"{self._cluster_id} is activated already", "its admin has a password", "hsmctl user list")

@@ -1,0 +1,82 @@
+"""Tests that `doctor` tells which assumptions about CloudHSM hold, and that its report names nothing."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from support.command_run import Ran, hsmctl
+from support.world import ACCOUNT, CLUSTER, HSMS, World, aws_context
+
+from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.cli.manual import MANUAL
+from hsmctl.host.io.cli_answers import UNKNOWN_FORMAT
+
+
+@pytest.fixture
+def world() -> World:
+    made = World()
+    made.estate.others |= {"HsmUsersAvailable": 1020.0, "HsmSessionCount": 2.0}
+    return made
+
+
+def doctor(world: World, folder: Path, *words: str, password: str | None = None) -> Ran:
+    source = Source(SourceKind.PROMPT)
+    if password is not None:
+        (folder / "password").touch(mode=0o600)
+        (folder / "password").write_text(password)
+        source = Source(SourceKind.FILE, (str(folder / "password"),))
+    token = TokenEntry(name=HSMS[0], module="/lib/libcloudhsm_pkcs11.so", cluster=CLUSTER, password=source)
+    context = replace(aws_context(), password=source, tokens=(token,))
+    return hsmctl(world, "doctor", "-o", "json", *words, context=context, folder=folder / "state")
+
+
+def results(ran: Ran) -> dict[str, tuple[str, str]]:
+    rows = (row for row in ran.document["data"] if row["what"].startswith("assumption "))
+    return {row["what"].removeprefix("assumption "): (row["level"], row["says"]) for row in rows}
+
+
+def test_every_assumption_that_the_manual_gives_to_doctor_is_tested(world: World, tmp_path: Path) -> None:
+    ran = doctor(world, tmp_path)
+    listed = re.findall(r"^\| ([\w-]+) \|.*\| `doctor`[^|]*\|$", (MANUAL / "limits.md").read_text(), re.M)
+    assert (ran.code, sorted(results(ran))) == (ExitCode.OK, sorted(listed))
+    assert results(ran)["metrics"][0] == results(ran)["cli-answers"][0] == "ok"
+    assert (world.consoles.cluster.attempts, world.tokens.used, world.journal.written) == ([], [], [])
+    assert results(doctor(world, tmp_path, "--no-assumptions")) == {}
+
+
+def test_a_metric_that_no_hsm_reports_fails(world: World, tmp_path: Path) -> None:
+    del world.estate.others["HsmUsersAvailable"]
+    ran = doctor(world, tmp_path)
+    assert (ran.code, results(ran)["metrics"][0]) == (ExitCode.NO, "bad")
+    assert "HsmUsersAvailable (3 of 3 HSMs)" in results(ran)["metrics"][1]
+
+
+def test_an_answer_in_an_unknown_format_fails(world: World, tmp_path: Path) -> None:
+    world.consoles.cluster.down["app1"] = Unreachable("user list: unreadable answer", "", UNKNOWN_FORMAT)
+    assert results(doctor(world, tmp_path))["cli-answers"][0] == "bad"
+
+
+def test_a_refused_password_is_not_tried_on_the_library(world: World, tmp_path: Path) -> None:
+    found = results(doctor(world, tmp_path, password="wrong horse"))
+    assert world.consoles.cluster.attempts == ["crypto_user"]
+    assert found["mechanisms"] == ("unknown", "not tested: the login failed; see cli-keys")
+
+
+def test_the_report_has_the_denied_action_but_no_name_or_id(world: World, tmp_path: Path) -> None:
+    why = f"arn:aws:iam::{ACCOUNT}:user/alice may not read {CLUSTER}"
+    world.estate.keys_error = Denied("cloudwatch:GetMetricData denied", why)
+    world.consoles.cluster.down["app1"] = Unreachable("app1.example.com", "10.1.2.3 timed out")
+    ran = doctor(world, tmp_path, "--out", str(tmp_path / "report.json"), password="correct horse")
+    report = (tmp_path / "report.json").read_text()
+
+    assert "alice" in results(ran)["metrics"][1]
+    assert "cloudwatch:GetMetricData" in json.loads(report)["assumptions"][0]["says"]
+    names = (ACCOUNT, CLUSTER, *HSMS, "alice", "app1", "10.1.2.3", "prod", "crypto_user", "horse", str(tmp_path))
+    assert [name for name in names if name in report] == []
+    assert doctor(world, tmp_path, "--out", str(tmp_path / "report.json")).code == ExitCode.OK
