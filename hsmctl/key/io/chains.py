@@ -8,6 +8,7 @@ from datetime import datetime
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.certificates import extension, is_authority
@@ -50,6 +51,9 @@ class CertificateChain:
             if not _is_valid(issuer, now):
                 span = f"from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
                 return f"the issuer {_name(issuer)} is valid only {span}"
+            digest = self.path[place].signature_hash_algorithm
+            if digest and digest.name in ("md5", "sha1"):
+                return f"{_name(self.path[place])} is signed with {digest.name}"
             old_root = issuer.version is x509.Version.v1 and is_root(issuer)
             if not (is_authority(issuer) or old_root) or (usage and not usage.key_cert_sign):
                 return f"the issuer {_name(issuer)} is not a CA certificate"
@@ -62,19 +66,23 @@ class CertificateChain:
 
 
 def is_root(certificate: x509.Certificate) -> bool:
-    """Whether it is self-signed. Clients do not verify that signature, so one with SHA-1 counts too."""
-    try:
-        certificate.verify_directly_issued_by(certificate)
-    except InvalidSignature:
-        return False
-    except (ValueError, TypeError, UnsupportedAlgorithm):
-        return certificate.subject == certificate.issuer
-    return True
+    """Whether it is self-signed."""
+    return _signed_by(certificate, certificate)
 
 
 def _signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """The library's own test refuses what OpenSSL takes: SHA-1 in old roots, and a name in another string type."""
+    if certificate.issuer != issuer.subject:
+        return False
     try:
-        certificate.verify_directly_issued_by(issuer)
+        key, signed = issuer.public_key(), (certificate.signature, certificate.tbs_certificate_bytes)
+        scheme, digest = certificate.signature_algorithm_parameters, certificate.signature_hash_algorithm
+        if isinstance(key, rsa.RSAPublicKey) and isinstance(scheme, padding.AsymmetricPadding) and digest:
+            key.verify(*signed, scheme, digest)
+        elif isinstance(key, ec.EllipticCurvePublicKey) and isinstance(scheme, ec.ECDSA):
+            key.verify(*signed, scheme)
+        else:
+            certificate.verify_directly_issued_by(issuer)
     except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
         return False
     return True
