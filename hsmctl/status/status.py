@@ -18,8 +18,10 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
 from hsmctl.change.rules.operation import Operation
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.key_stores import AwsKeyStores
+from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.status.client_reach import reach
@@ -102,15 +104,17 @@ class StatusChecks(Service):
             *(ask for cluster in clusters for ask in self._queries(cluster, options, metrics, until)),
             _FactQuery("", "stores", self.use(AwsKeyStores).all),
             _FactQuery("", "operations", self.use(UnfinishedWorkFinder).interrupted),
+            _FactQuery("", "drills", self.use(Backups).drills),
             _FactQuery("", "journal_losses", self.connection.operations.lost),
             *(_FactQuery(name, "backups", partial(backups, name)) for name in told),
         ]
         everywhere: dict[str, Any] = {}
         for ask, outcome in each(asks, lambda ask: ask.ask(), clock=self.clock, deadline=deadline):
             told.get(ask.cluster_id, everywhere)[ask.field] = outcome
-        interrupted = everywhere.pop("operations")
+        interrupted, drills = everywhere.pop("operations"), everywhere.pop("drills")
         for name, facts in told.items():
             facts["open_operations"] = _operations_of(name, interrupted)
+            facts["drills"] = _drills_of(name, drills)
         known = (Facts(cluster=one, at=now, **everywhere, **told[one.cluster_id]) for one in clusters)
         return worst_first([cluster_status(facts, options.oldest_backup) for facts in known])
 
@@ -190,6 +194,10 @@ class StatusChecks(Service):
 def _operations_of(cluster_id: str, read: Outcome[Sequence[Operation]]) -> Outcome[Sequence[str]]:
     """The ids of the operations on one cluster."""
     return Ok([each.operation_id for each in read.value if each.target == cluster_id]) if isinstance(read, Ok) else read
+
+
+def _drills_of(cluster_id: str, read: Outcome[Sequence[PastDrill]]) -> Outcome[Sequence[PastDrill]]:
+    return Ok([each for each in read.value if each.cluster_id == cluster_id]) if isinstance(read, Ok) else read
 
 
 @dataclass(frozen=True, slots=True)

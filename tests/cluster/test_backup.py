@@ -22,6 +22,7 @@ from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.rules.backup import BackupAction, Freshness, shared_with
 from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.connection import Connection
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 NEWEST = "backup-q2w3e4r5t6y"
 OLDER = "backup-aaaaaaaaaaa"
@@ -166,6 +167,9 @@ def test_a_failed_drill_counts_until_that_backup_or_a_newer_one_passes(tmp_path:
     for backup, verdict in ((newest, "failed"), (newest, "unknown"), (older, "passed")):
         drilled(connection, backup, verdict)
         assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.DRILL_FAILED
+    (status,) = connection.use(StatusChecks).look(StatusOptions())
+    assert [each.brief for each in status.problems if each.severity == "critical"] == ["drill failed"]
+    assert status.facts.last_drill.backup_id == OLDER
     assert service.usable() == (older,)
     assert "failed" in service.plan_copy(newest, "eu-west-1").warnings[0]
     assert service.failures(replace(older, backup_id="backup-copy", source_backup=NEWEST))

@@ -13,6 +13,8 @@ from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked
+from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
+from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
 from hsmctl.status.rules.facts import CertificateExpiry, ClientReach, Facts, LastCheck
@@ -93,7 +95,7 @@ def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Itera
     """The age of the newest READY backup."""
     found = checked(facts.cluster, backups, facts.at, most)
     match found.freshness:
-        case Freshness.NOT_APPLICABLE:
+        case Freshness.NOT_APPLICABLE | Freshness.DRILL_FAILED:
             return
         case Freshness.NONE:
             severity, brief, says = StatusSeverity.CRITICAL, "no backup", "there is no READY backup"
@@ -115,6 +117,22 @@ def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Itera
         figure=figure,
         time=at,
     )
+
+
+def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[StatusFinding]:
+    """A failed restore drill, until the same backup or a newer one passes."""
+    name = facts.cluster.cluster_id
+    if failed := unresolved_failure(name, drills):
+        newest = newest_ready(facts.backups.value, name) if isinstance(facts.backups, Ok) else None
+        yield StatusFinding(
+            topic=StatusTopic.BACKUP,
+            severity=StatusSeverity.CRITICAL,
+            brief="drill failed",
+            says=str(failed),
+            about="drill",
+            at=failed.at,
+            fix=next_drill(failed, newest),
+        )
 
 
 def of_certificates(expiries: Sequence[CertificateExpiry], now: datetime) -> Iterator[StatusFinding]:

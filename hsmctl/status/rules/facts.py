@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.evidence import Outcome
+from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.state.rules.past_check import KnownProblem
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -65,6 +66,8 @@ class Facts:
     last_check: Outcome[LastCheck | None] | None = None
     stores: Outcome[Sequence[KeyStore]] | None = None
     backups: Outcome[Sequence[Backup]] | None = None
+    drills: Outcome[Sequence[PastDrill]] | None = None
+    """The cluster's restore drills that passed or failed, newest first."""
     expiries: Outcome[Sequence[CertificateExpiry]] | None = None
     reach: Outcome[ClientReach] | None = None
     hold: Outcome[Hold | None] | None = None
@@ -73,3 +76,8 @@ class Facts:
     open_operations: Outcome[Sequence[str]] | None = None
     known_problems: Outcome[Sequence[KnownProblem]] | None = None
     journal_losses: Outcome[Sequence[str]] | None = None
+
+    @property
+    def last_drill(self) -> PastDrill | None:
+        """The last restore drill that passed or failed; None if none is known."""
+        return next(iter(self.drills.value), None) if isinstance(self.drills, Ok) else None

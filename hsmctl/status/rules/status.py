@@ -24,6 +24,7 @@ from hsmctl.status.rules.fact_findings import (
     of_capacity,
     of_certificates,
     of_coverage,
+    of_drills,
     of_health,
     of_hold,
     of_journal_losses,
@@ -93,6 +94,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
         *_findings_from(
             StatusTopic.BACKUP, "backups", facts.backups, lambda seen: of_backup(facts, seen, oldest_backup)
         ),
+        *_findings_from(StatusTopic.BACKUP, "drills", facts.drills, partial(of_drills, facts)),
         *_findings_from(
             StatusTopic.CERTIFICATE, "certificates", facts.expiries, lambda seen: of_certificates(seen, facts.at)
         ),
