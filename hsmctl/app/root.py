@@ -116,11 +116,12 @@ MODULES: Mapping[str, str] = {
 
 EXAMPLES = ("hsmctl --lab sync check", "hsmctl -c prod cluster list -o json", "hsmctl ui --lab")
 _EPILOG = """\
-Exit codes: 0 OK; 1 the check found a problem; 2 usage error; 3 unknown, for example a timeout; 4 access denied;
-5 not found, exists already or wrong state; 6 partly done; 7 refused by the HSM; 70 bug in hsmctl; 130 interrupted.
+Exit codes: 0 OK, 1 problem found, 2 usage error, 3 unknown or timed out,
+4 access denied, 5 not found or wrong state, 6 partly done or incomplete,
+7 refused by the HSM, 70 bug in hsmctl, 130 interrupted.
 With -o nagios: 0 OK, 1 warning, 2 critical, 3 unknown.
 
-"hsmctl NOUN --help" lists the verbs of a noun. "hsmctl help" lists the pages of the manual."""
+"hsmctl NOUN --help" lists the verbs of a noun, "hsmctl help" the manual."""
 
 
 class Root(click.Group):

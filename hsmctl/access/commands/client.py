@@ -92,6 +92,8 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate,
     availability check, retry mode, file modes. Nobody is logged in. Exit 1 if something is wrong, 6 if a host could not
     be read.
+
+    For the network path to the HSMs use `net explain`.
     """
     connection = session.connection
     session.check_account(cluster)
@@ -139,6 +141,8 @@ def configure(
 
     This runs the configure tool of each installed component. --client-cert and --client-key also set the client
     certificate for mutual TLS; set it before mTLS is enforced.
+
+    To fix everything that `client check` reports use `client fix`.
     """
     connection = session.connection
     pair = _pair(client_cert, client_key)

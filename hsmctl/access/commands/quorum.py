@@ -171,7 +171,7 @@ def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) 
 @client_option
 @time_limited("60s")
 def list_tokens(session: Session, cluster: str | None, client: str | None) -> int:
-    """List the open tokens, if the client host shows them without a login.
+    """List the open quorum tokens, if the client host shows them without a login.
 
     A token is valid only in the session that created it. So a command that needs approval creates its own token with
     --bundle FILE, waits for the signatures and continues in the same session.
@@ -189,7 +189,10 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
 @through(approved=False)
 @changes
 def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions, *, everybody: bool) -> int:
-    """Delete open tokens. Their approvals must be requested again."""
+    """Delete open quorum tokens.
+
+    Their approvals must be requested again.
+    """
 
     def plan() -> Plan:
         cluster, access = reach.found(session)

@@ -146,7 +146,10 @@ def unlock_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @through()
 @changes
 def repair_user(session: Session, name: str, role: str | None, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Repair a user who is missing, locked or different on some HSMs. CloudHSM does not do this by itself."""
+    """Repair a user who is missing, locked or different on some HSMs. CloudHSM does not do this by itself.
+
+    It chooses the fix. The single fixes are `user unlock`, `user replicate` and `user change-password`.
+    """
     wanted = Role(role) if role else None
     return run_change(session, options, lambda: _users(session).plan_repair(*reach.found(session), name, wanted))
 

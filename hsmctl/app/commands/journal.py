@@ -18,7 +18,7 @@ from hsmctl.cli.view import Page, View
 @verb("verify", "hsmctl journal verify", "hsmctl -c prod journal verify -o json")
 @time_limited("10m")
 def verify(session: Session) -> int:
-    """Check the hashes of the journal; exit 1 if a record was changed or deleted.
+    """Verify that no journal record was changed or deleted; exit code 1 if one was.
 
     With a shared state, every entry of every machine is read from S3 and also compared with this machine's copy.
     """
@@ -30,7 +30,7 @@ def verify(session: Session) -> int:
 @BREAK_GLASS
 @time_limited("10m")
 def accept(session: Session, reason: str, break_glass: str) -> int:
-    """Go on with a damaged shared journal that cannot be restored.
+    """Accept the loss of shared journal entries and continue.
 
     Holds and open operations can be missing afterwards: check them with your team.
     """
@@ -38,7 +38,7 @@ def accept(session: Session, reason: str, break_glass: str) -> int:
     return _show(session, session.connection.use(Team).accept(reason))
 
 
-noun = Noun("journal", "Verify the record of all changes.", verify, accept)
+noun = Noun("journal", "Verify the journal, the audit trail of all changes.", verify, accept)
 
 
 def _show(session: Session, verdict: JournalVerdict) -> int:

@@ -133,7 +133,7 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
 
 
 noun = Noun(
-    "operation", "List, resume and abandon changes that were started.", list_operations, show_operation, resume, abandon
+    "operation", "List, resume and abandon interrupted changes.", list_operations, show_operation, resume, abandon
 )
 
 

@@ -61,7 +61,7 @@ def unlock(session: Session, target: str, reason: str, break_glass: str) -> int:
 @REASON
 @BREAK_GLASS
 def go_offline(session: Session, reason: str, break_glass: str) -> int:
-    """Allow changes from this machine for one hour although S3 fails.
+    """Work without shared locks for an hour during an S3 outage.
 
     Tell your team first: locks and new holds of other machines are not seen. The records are sent when S3 answers.
     """
@@ -72,7 +72,7 @@ def go_offline(session: Session, reason: str, break_glass: str) -> int:
 @verb("online", "hsmctl -c prod team online", rare=True)
 @time_limited("5m")
 def go_online(session: Session) -> int:
-    """End `team offline` before its hour is over, and send what was recorded meanwhile."""
+    """End `team offline` early, and upload what was recorded meanwhile."""
     session.connection.use(Team).go_online()
     return _show(session)
 

@@ -241,7 +241,10 @@ def list_backups(session: Session, cluster: str | None, *, shared: bool) -> int:
 @verb("show", "hsmctl backup show backup-q2w3e4r5t6y")
 @click.argument("backup")
 def show_backup(session: Session, backup: str) -> int:
-    """Show one backup."""
+    """Show one backup.
+
+    For its sharing, and whether it can be deleted, use `backup inspect`.
+    """
     service = session.connection.use(Backups)
     found = service.show(backup)
     return session.show(SHOW, backup_row(found), region=service.plane.region, warnings=service.failures(found))
@@ -295,7 +298,10 @@ def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
 @click.argument("backup")
 @changes
 def restore_backup(session: Session, backup: str, options: ChangeOptions) -> int:
-    """Cancel the deletion of a backup. To restore a cluster: `cluster create --from-backup`."""
+    """Cancel the deletion of a backup. To restore a cluster: `cluster create --from-backup`.
+
+    It creates no cluster. To restore a cluster from a backup use `cluster create --from-backup`.
+    """
     service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_restore(service.show(backup)))
 
@@ -344,7 +350,7 @@ def unshare_backup(session: Session, backup: str, accounts: tuple[str, ...], opt
 
 noun = Noun(
     "backup",
-    "Manage backups.",
+    "List, copy, share and test backups.",
     list_backups,
     show_backup,
     inspect_backup,

@@ -235,7 +235,10 @@ SHOW: View[ClusterDetails] = View(
 @click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="List the clusters of these contexts.")
 @timeout_option("20s", "With --regions or --contexts: time limit for each region.")
 def list_clusters(session: Session, regions: str | None, contexts: str | None, deadline: float) -> int:
-    """List clusters, those with problems first."""
+    """List clusters, those with problems first.
+
+    For their health use `status`.
+    """
     if regions or contexts:
         return list_regions(session, regions, contexts, deadline)
     rows = worst_first(map(cluster_row, session.connection.account.clusters()))

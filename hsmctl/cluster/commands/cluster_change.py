@@ -30,10 +30,13 @@ _CREATION = (
     click.option(
         "--mode",
         type=click.Choice(MODES, case_sensitive=False),
-        help="Cannot be changed later. Default: fips, or the backup's mode.",
+        help="Cluster mode; it cannot be changed later. Default: fips, or the backup's mode.",
     ),
     click.option(
-        "--network-type", cls=Rare, type=click.Choice(NETWORK_TYPES, case_sensitive=False), help="Default: ipv4."
+        "--network-type",
+        cls=Rare,
+        type=click.Choice(NETWORK_TYPES, case_sensitive=False),
+        help="IP versions of the HSMs. Default: ipv4.",
     ),
     click.option(
         "--retention",
@@ -86,7 +89,10 @@ def creation_options(function: Callable[..., int]) -> Callable[..., int]:
 @override_options("--allow-single-az")
 @changes
 def create(session: Session, new: NewCluster, backup: str, waivers: Waivers, options: ChangeOptions) -> int:
-    """Create a cluster without HSMs, new or from a backup. It costs nothing until you add an HSM."""
+    """Create a cluster without HSMs, new or from a backup. It costs nothing until you add an HSM.
+
+    For a cluster that is ready for applications use `cluster up`, which does all steps.
+    """
     wanted = replace(new, backup=backup)
     return run_change(session, options, lambda: session.connection.use(Clusters).plan_create(wanted, waivers))
 
@@ -204,7 +210,12 @@ def modify(
 def scale(
     session: Session, cluster: str | None, total: int | None, each: int | None, waivers: Waivers, options: ChangeOptions
 ) -> int:
-    """Scale a cluster to a number of HSMs. Missing HSMs are added before the surplus is removed."""
+    """Add or remove HSMs until a cluster has the given number.
+
+    Missing HSMs are added before the surplus is removed.
+
+    To choose the HSM or its zone use `hsm add` and `hsm remove`.
+    """
 
     def plan() -> Plan:
         found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)

@@ -54,7 +54,10 @@ def add_hsms(
     waivers: Waivers,
     options: ChangeOptions,
 ) -> int:
-    """Add HSMs to a cluster and wait until they are ACTIVE."""
+    """Add HSMs to a cluster and wait until they are ACTIVE.
+
+    To reach a total number of HSMs use `cluster scale`.
+    """
     if zones and count:
         raise UsageError("hsm add", "--zone and --count exclude each other", "use one of them")
 
@@ -78,7 +81,10 @@ def add_hsms(
 def remove_hsms(
     session: Session, hsms: tuple[str, ...], cluster: str | None, waivers: Waivers, options: ChangeOptions
 ) -> int:
-    """Delete HSMs, given by id or IP address, after safety checks."""
+    """Delete HSMs, given by id or IP address, after safety checks.
+
+    To swap a faulty HSM for a new one use `hsm replace`.
+    """
     return run_change(
         session,
         options,

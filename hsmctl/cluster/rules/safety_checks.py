@@ -15,6 +15,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, 
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Grade, Outcome
+from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.storage import Hold
@@ -192,7 +193,7 @@ def ca_located(found: Outcome[str]) -> Precondition:
         what="the customer CA's certificate is available",
         holds=False,
         grade=Grade.PROVED,
-        fix="set customer_ca in the context to its file: clients of a restored cluster need it",
+        fix=f"clients of a restored cluster need it, so {SET_CUSTOMER_CA}",
     )
     return unreadable(base, found) if isinstance(found, Failed) else replace(base, holds=True, why=found.value)
 

@@ -325,7 +325,9 @@ class _Init(Noun):
         return super().parse_args(ctx, args)
 
 
-noun = _Init("init", "Initialize a cluster; without a verb, all steps.", run, csr, verify, sign, submit, status)
+noun = _Init(
+    "init", "Initialize a new cluster; without a verb it runs all steps.", run, csr, verify, sign, submit, status
+)
 verbs = (noun,)
 
 

@@ -98,7 +98,9 @@ def up(
     options: ChangeOptions,
     **texts: str,
 ) -> int:
-    """Create a cluster that applications can use, or finish one. Only what is missing is done.
+    """Create a cluster that is ready for applications, or finish one.
+
+    Only what is missing is done.
 
     One plan creates the cluster and its first HSM, verifies the hardware, signs the CSR, sets up the context's first
     client host, initializes and activates the cluster, creates the context's crypto user, adds the other HSMs and
@@ -106,6 +108,8 @@ def up(
 
     After an interruption, run the same command again. With only --trust-anchor it writes the CSR and stops with exit
     code 6; add --signed-cert when the offline CA has signed it.
+
+    The single steps are `cluster create`, `hsm add`, `cluster init` and `cluster activate`.
     """
     if not name.strip() or not name.isprintable() or len(name) > 255:
         raise UsageError("the cluster's name", "it has 1 to 255 printable characters", "hsmctl cluster up orders")

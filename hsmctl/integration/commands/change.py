@@ -53,7 +53,7 @@ def plan(session: Session, wanted: IntegrationOptions) -> int:
 @with_integration_options
 @changes
 def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) -> int:
-    """Set up a server or program to use keys of the HSM, or change or repair its set-up.
+    """Configure a server or program to use keys on the HSM, or change or repair that setup.
 
     Options that are left out keep their values. The service is restarted only after the test of its configuration. If
     that test or a TLS handshake fails, the earlier files are put back.

@@ -38,7 +38,7 @@ class IntegrationResult:
 @click.option("--password-file", metavar="FILE", default="", help="File with the password of Oracle's own crypto user.")
 @timeout_option("90s")
 def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], password_file: str, deadline: float) -> int:
-    """Check that services use their keys on the HSM, safely, and would do so after a restart.
+    """Check that services use their HSM keys safely, and still would after a restart.
 
     -o wide also lists what is right. Exit 1 if something is wrong, 6 if something is unknown, 3 if everything is.
     """

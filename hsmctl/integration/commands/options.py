@@ -41,7 +41,9 @@ crypto_user_option = _text("--crypto-user", metavar="NAME", says="Crypto user of
 password_option = _text("--password-file", metavar="FILE", says="File with that user's password. Default: a prompt.")
 _OPTIONS = (
     click.argument("name"),
-    click.option("--product", type=click.Choice([each.value for each in Product]), help="What uses the keys."),
+    click.option(
+        "--product", type=click.Choice([each.value for each in Product]), help="Server or program that uses the keys."
+    ),
     host_option,
     click.option(
         "--server-name", "server_names", multiple=True, metavar="NAME", help="DNS name of the site. Can be repeated."

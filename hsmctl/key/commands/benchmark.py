@@ -59,6 +59,7 @@ class KeyBenched:
     "hsmctl key bench --on alpha",
     "hsmctl key bench rsa-2048 ec-p256 --threads 4 --seconds 10s --on alpha",
     "hsmctl key bench ec-p256 --processes 2 --confirm 4d5e6f",
+    rare=True,
 )
 @click.argument("benches", nargs=-1, type=click.Choice(list(BENCHES)), metavar="[ALGORITHM]...")
 @click.option(
@@ -92,7 +93,9 @@ def bench_token(
     typed: str | None,
     break_glass: str,
 ) -> int:
-    """Measure operations per second and latencies. Only temporary session keys are used.
+    """Measure the throughput and latency of key operations.
+
+    Only temporary session keys are used.
 
     A benchmark slows down other clients of the HSM, so it must be confirmed, except in a lab and on software tokens.
     """

@@ -182,7 +182,9 @@ def import_certificate(
 
 @verb("export", "hsmctl key cert export tls-2027")
 @click.argument("key", type=Completed("key"))
-@click.option("--format", "encoding", type=click.Choice(["pem", "der"]), default="pem", show_default=True)
+@click.option(
+    "--format", "encoding", type=click.Choice(["pem", "der"]), default="pem", show_default=True, help="File format."
+)
 @out_option
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:

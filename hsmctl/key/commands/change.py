@@ -81,7 +81,10 @@ def delete_keys(
 def disable_keys(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
 ) -> int:
-    """Disable keys, so that remaining users notice before deletion. `key enable` undoes it."""
+    """Disable keys, to find out what still uses them before you delete them.
+
+    `key enable` undoes it.
+    """
     pick, names = _choose_keys(choice, keys, terms)
     return run_change(
         session,

@@ -55,7 +55,7 @@ class KeyMade:
     "kind", type=click.Choice([kind.value for kind in KeyKind], case_sensitive=False), metavar="AES|RSA|EC|GENERIC|…"
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option("--label", required=True, help="CKA_LABEL, by which people find it.")
+@click.option("--label", required=True, help="Label of the new key (CKA_LABEL).")
 @click.option("--size", help="Length in bits, or the curve of an EC key. Default: 256, 2048 (RSA) or P-256 (EC).")
 @click.option("--id", "key_id", cls=Rare, metavar="HEX", help="Id of the new key (CKA_ID). Default: random.")
 @click.option(

@@ -143,6 +143,8 @@ def import_key(
     """Import a key or certificate from a file.
 
     The file can be PEM, DER, PKCS#8, PKCS#12, JWK, an OpenSSH key, or plain bytes, also as hex or base64.
+
+    For a wrapped key use `key unwrap`, for the certificate of an existing key `key cert import`.
     """
     imported = KeyFormats().parse(
         read_all(file, "key", choice.seconds), kind, passphrase_of(file, passphrase_file), encoding=encoding, kid=kid
@@ -162,11 +164,21 @@ def import_key(
     "hsmctl key export 'pkcs11:object=root;type=cert' --format der --out root.der",
 )
 @click.argument("key", type=Completed("key"))
-@click.option("--format", "encoding", type=click.Choice(["pem", "der", "jwk", "ssh"]), default="pem", show_default=True)
+@click.option(
+    "--format",
+    "encoding",
+    type=click.Choice(["pem", "der", "jwk", "ssh"]),
+    default="pem",
+    show_default=True,
+    help="File format.",
+)
 @out_option
 @with_token_options
 def export_key(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
-    """Export a public key or certificate. For private and secret keys, use `key wrap`."""
+    """Export a public key or certificate. For private and secret keys, use `key wrap`.
+
+    Private and secret keys leave an HSM only wrapped: use `key wrap`, or `key copy` for another token.
+    """
     name = choice.key_name(key)
     found, data = session.connection.use(KeyMove).public(
         choice.single_token(name.uri), name, encoding, seconds=choice.seconds

@@ -113,7 +113,10 @@ def list_keys(
     *,
     sharing: bool,
 ) -> int:
-    """List the keys that the context's user sees."""
+    """List the keys that the context's crypto user can see.
+
+    For the details of one key use `key show`, for totals by type `key inventory`.
+    """
     choice = TokenChoice(session=session, cluster=cluster, name=on, time_limit=deadline)
     found = _list(choice, terms, sort, limit, sharing=sharing)
     return session.show(replace(LIST, nothing=_no_match(found, terms)) if found.seen else LIST, found)
@@ -123,7 +126,10 @@ def list_keys(
 @click.argument("terms", nargs=-1, required=True)
 @with_token_options
 def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> int:
-    """List the keys that match all terms. Exit code 1 if there are none."""
+    """List the keys that match all terms. Exit code 1 if there are none.
+
+    `key list --filter` also searches, and can sort and limit the result.
+    """
     found = _list(choice, " ".join(terms), "label", None, sharing=False)
     return session.show(FOUND, found, code=ExitCode.OK if found.keys else ExitCode.NO)
 

@@ -32,18 +32,21 @@ class LoginRow:
 
 @verb("status", "hsmctl login status")
 def status(session: Session) -> int:
-    """List users whose PIN was refused; hsmctl does not try these PINs again."""
+    """List the users whose login failed; hsmctl does not retry their passwords."""
     return session.show_local(STATUS, _rows(session.without_context.use(RefusedLogins).refused()))
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")
 @click.argument("user", required=False)
 def reset(session: Session, user: str | None) -> int:
-    """Allow refused PINs to be tried again. Five wrong PINs lock the user on the HSMs."""
+    """Clear hsmctl's failed-login guard. This does not unlock the user: for that use `user unlock`.
+
+    Five wrong PINs lock the user on the HSMs.
+    """
     return session.show_local(RESET, _rows(session.without_context.use(RefusedLogins).reset(user)))
 
 
-noun = Noun("login", "Show and reset refused PINs.", status, reset)
+noun = Noun("login", "Show and clear hsmctl's failed-login guard.", status, reset)
 
 
 def _rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:

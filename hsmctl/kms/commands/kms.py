@@ -10,7 +10,7 @@ from hsmctl.kms.commands import key, key_change, store, store_change
 
 @verb("choose", "hsmctl kms choose")
 def choose(session: Session) -> int:
-    """Show how to choose between plain KMS, imported keys, a key store and CloudHSM alone."""
+    """Compare plain KMS, imported keys, a KMS key store and CloudHSM alone."""
     return show_page(session, "kms-choose")
 
 

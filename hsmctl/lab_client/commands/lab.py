@@ -74,7 +74,10 @@ def env(session: Session) -> int:
 @verb("reset", "hsmctl lab reset --yes", aliases=("destroy",))
 @click.option("--yes", is_flag=True, help="Confirm: all keys of the lab are deleted.")
 def reset(session: Session, *, yes: bool) -> int:
-    """Stop the lab and delete its folder."""
+    """Stop the lab and delete it with all its keys.
+
+    To keep its state use `lab down`.
+    """
     if not yes:
         raise UsageError("lab reset needs --yes", "it deletes all keys of the lab", "hsmctl lab reset --yes")
     session.without_context.use(LabRunner).reset()

@@ -96,7 +96,7 @@ def up(
     *,
     empty: bool,
 ) -> int:
-    """Start the lab, or repair it, and create an ACTIVE cluster unless --empty is given.
+    """Start or repair the lab, with an ACTIVE cluster unless --empty is given.
 
     An existing lab keeps the options it was created with. With --hsms 1 the key availability check is off.
     """

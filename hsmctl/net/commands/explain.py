@@ -75,7 +75,10 @@ def explain(
     from_snapshot: Path | None,
     fresh: bool,
 ) -> int:
-    """Show which clients can reach which HSMs, and why the others cannot."""
+    """Show which clients can reach the HSMs, and what blocks the rest.
+
+    It reads the AWS configuration and sends no packets. To test real connections use `net probe`.
+    """
     question = ask.NetOptions(
         cluster=cluster, words=words, hsm=hsm, ports=ports, family=family, file=from_snapshot, fresh=fresh
     )

@@ -97,7 +97,7 @@ def exposure(
     from_snapshot: Path | None,
     fresh: bool,
 ) -> int:
-    """List sources that can reach the HSMs and are not registered clients.
+    """List everything that can reach the HSMs but is not a registered client.
 
     With --from-snapshot, the clients in the file count as registered.
     """

@@ -262,9 +262,11 @@ def probe(
     from_snapshot: Path | None,
     fresh: bool,
 ) -> int:
-    """Connect from client hosts to the HSMs, to test the network.
+    """Test real connections from client hosts to the HSMs.
 
     It connects only to the HSMs' own ports and does not log in.
+
+    To find out what blocks a connection use `net explain`.
     """
     question = ask.NetOptions(cluster=cluster, words=words, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh)
     clients = _clients(session, words, local=local)

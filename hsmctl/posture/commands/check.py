@@ -281,12 +281,14 @@ def posture_checks(session: Session) -> PostureChecks:
 )
 @posture_timeout
 def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], deadline: float) -> int:
-    """Check clusters, their users, keys, backups and network, and the AWS account, against the rules of auditors.
+    """Audit the security of clusters, users, keys, backups, the network and the AWS account.
 
     "hsmctl help posture" lists the rules. A finding that is accepted gets a waiver in the configuration. It changes
     nothing and uses no key. What could not be read is unknown.
 
-    Exit code 1: a rule of severity medium or higher is broken. 6: something is unknown.
+    Exit code 1: a rule of severity medium or higher failed. 6: something is unknown.
+
+    For a document to hand to an auditor use `posture report`.
     """
     report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)

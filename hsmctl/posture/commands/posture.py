@@ -7,6 +7,4 @@ from hsmctl.posture.commands.check import check
 from hsmctl.posture.commands.report import report, verify
 from hsmctl.posture.commands.snapshot import diff, snapshot
 
-noun = Noun(
-    "posture", "Check clusters and their AWS account as an auditor does.", check, snapshot, diff, report, verify
-)
+noun = Noun("posture", "Audit the security of clusters and their AWS account.", check, snapshot, diff, report, verify)

@@ -97,7 +97,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
 @passphrase_file_option
 @posture_timeout
 def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | None, deadline: float) -> int:
-    """Write a report for an auditor: the result of every rule with its evidence, the clusters, and what to do.
+    """Write an audit report with the result, evidence and fix for every rule.
 
     The signature goes to FILE.sig, the key that verifies it to FILE.pem. Exit code as posture check.
     """
@@ -134,7 +134,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
 )
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--key", metavar="FILE", type=click.Path(path_type=Path), help="Public key. Default: FILE.pem.")
-@click.option("--signature", metavar="FILE", type=click.Path(path_type=Path), help="Default: FILE.sig.")
+@click.option("--signature", metavar="FILE", type=click.Path(path_type=Path), help="Signature file. Default: FILE.sig.")
 def verify(session: Session, file: Path, key: Path | None, signature: Path | None) -> int:
     """Check that a report has not been changed since it was signed. Exit code 1: it has.
 

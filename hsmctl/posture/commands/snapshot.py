@@ -58,7 +58,7 @@ class PostureDiff:
 @click.option("--out", "file", metavar="FILE", type=OutputPath(_FILE), help="Write it to this file.")
 @posture_timeout
 def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, deadline: float, *, baseline: bool) -> int:
-    """Record all that matters for security: clusters, HSMs, users, approvals, network rules, rights in IAM, trails.
+    """Save the current security settings, to compare them later with `posture diff`.
 
     It has no secrets and no keys. Exit code 6: something could not be read.
     """

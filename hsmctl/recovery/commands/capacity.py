@@ -43,7 +43,7 @@ class ClusterCapacity:
     "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="3m", show_default=True, help="Time limit."
 )
 def capacity(session: Session, cluster: str | None, deadline: float) -> int:
-    """Show how much of each limit is used, and when it is reached if growth goes on.
+    """Show how much of each limit is used, and when it will be reached at the current growth.
 
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
     """

@@ -67,7 +67,7 @@ def drill(
     subnet: str | None,
     options: ChangeOptions,
 ) -> int:
-    """Restore a backup into a temporary cluster, compare keys and users with a manifest, and delete that cluster.
+    """Test a backup: restore it into a temporary cluster, compare keys and users, and delete that cluster.
 
     The plan shows the cost first. The cluster itself is not changed, and no key is used. "hsmctl recovery manifest"
     signs the manifest. Exit code 1: the drill failed. 3: it could not compare.

@@ -62,7 +62,7 @@ class ManifestWritten:
     "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="60s", show_default=True, help="Time limit."
 )
 def report(session: Session, cluster: str | None, target: str | None, max_age: float, deadline: float) -> int:
-    """Show when a drill last passed, whether another region could take over, and what is missing.
+    """Show the last restore test, whether failover to another region would work, and what is missing.
 
     Exit code 1: something is missing. 6: something could not be read.
     """
@@ -136,7 +136,7 @@ def clean(session: Session, temporary: str | None, options: ChangeOptions) -> in
     return run_change(session, options, lambda: session.connection.use(Drills).plan_clean(temporary))
 
 
-noun = Noun("recovery", "Find out whether keys come back after a disaster.", report, manifest, clean)
+noun = Noun("recovery", "Check disaster recovery: restore tests and failover.", report, manifest, clean)
 
 
 def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:

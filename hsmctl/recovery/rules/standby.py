@@ -8,6 +8,7 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.settings_hints import toml_hint
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cluster.rules.past_drills import PastDrill, failure_of
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -103,7 +104,7 @@ def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now:
 def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
     """The client hosts that are configured for the clone's HSMs or, if it has none, are in the region."""
     clone, topic = region.clone, "client hosts"
-    what, fix = f"in {region.name}", f"add a client in {region.name} to the context, with its instance as source"
+    what, fix = f"in {region.name}", toml_hint(f"add a client in {region.name}", "name", "source", table="clients")
     if clone and clone.active_hsms:
         what = f"configured for {clone.cluster_id}"
         fix = f"hsmctl --region {region.name} client configure HOST --cluster {clone.cluster_id}"

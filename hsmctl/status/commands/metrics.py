@@ -81,7 +81,7 @@ class MetricsWritten:
     type=click.IntRange(1, 1000),
     default=RATE,
     show_default=True,
-    help="Requests a second for probes, to each service of an account and region, from all exporters together.",
+    help="Requests per second for probes, to each service of an account and region, from all exporters together.",
 )
 @click.option(
     "--log-format", cls=Rare, type=click.Choice(["text", "json"]), default="text", show_default=True, help="Log format."
@@ -102,11 +102,13 @@ def serve_metrics(
     host: bool,
     probe_only: bool,
 ) -> int:
-    """Serve metrics to Prometheus until Ctrl-C or SIGTERM; by default only on this machine.
+    """Run a Prometheus exporter; by default it listens only on localhost.
 
     The results of `hsmctl status` are collected in the background, so a scrape never waits for AWS;
     hsmctl_collection_age_seconds gives their age. There is no login and no TLS: anyone who can reach the port
     can read the ids of your clusters. `hsmctl help fleets` explains /probe and /targets.
+
+    To use the node exporter instead of another port, use `metrics write`.
     """
     address, port = _parse_listen_address(listen)
     log = log_as_json().log if log_format == "json" else lambda _, text: session.out.say(text)
@@ -148,7 +150,7 @@ def write_metrics(
     *,
     host: bool,
 ) -> int:
-    """Write a file for the node exporter's textfile collector, in one step.
+    """Write metrics once to a file, for the node exporter's textfile collector.
 
     On Debian the collector reads /var/lib/prometheus/node-exporter. The file is also written if AWS does not answer,
     because an old file would still report that all is well; the exit code is 3 then.

@@ -55,7 +55,10 @@ class MonitoringFile:
 
 @verb("rules", "hsmctl metrics rules", "hsmctl metrics rules --runbook https://wiki.example.com/hsm --out hsmctl.yml")
 @click.option(
-    "--runbook", cls=Rare, metavar="URL", help="Your copy of `hsmctl help runbook`. Default: the exporter's /runbook."
+    "--runbook",
+    cls=Rare,
+    metavar="URL",
+    help="URL of your copy of `hsmctl help runbook`. Default: the exporter's /runbook.",
 )
 @OUT
 def print_rules(session: Session, runbook: str | None, out: Path | None) -> int:
@@ -77,7 +80,7 @@ def print_dashboard(session: Session, out: Path | None) -> int:
 @verb("container", "hsmctl metrics container --out Containerfile", rare=True)
 @OUT
 def print_container(session: Session, out: Path | None) -> int:
-    """Print a container file for an exporter that runs as nobody."""
+    """Print a Containerfile for an exporter that runs unprivileged."""
     return show_file(session, _CONTAINER, out)
 
 

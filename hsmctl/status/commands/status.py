@@ -427,13 +427,15 @@ def noun(
     host: bool,
     no_reach: bool,
 ) -> int:
-    """Show the status of clusters, worst first, each with the reason.
+    """Show the health of clusters, worst first, with the cause of each problem.
 
     It checks state, HSMs and their health, zones, keys, users, KMS key stores, backups, network access of clients,
     certificates, capacity, end of support of hsm1, rollback deadline of a migration, holds and interrupted operations.
     It uses no key, does not log in and does not connect to an HSM. What could not be read is unknown, never ok.
 
     Exit code 1: something is critical or a warning. 6: something is unknown. 3 or 4: nothing could be read.
+
+    Start here. To compare the keys of the HSMs use `sync check`, to audit security `posture check`.
     """
     left = max(1.0, deadline - session.age())
     options = StatusOptions(

@@ -102,7 +102,7 @@ def noun(
     sessions: bool,
     alarms: bool,
 ) -> int:
-    """Show what happened to a cluster.
+    """Show the events of a cluster, from CloudTrail, the audit logs and the journal.
 
     Sources are CloudTrail (cluster, network interfaces and security group), the HSMs' audit logs, and hsmctl's own
     journal on this machine. If a source could not be read completely, the output names it and the exit code is 6.

@@ -39,7 +39,7 @@ class SyncCanary:
 @timeout_option("30s", "Time limit for each key; destroying it has 30s more.")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def canary_sync(session: Session, cluster: str | None, count: int, deadline: float, break_glass: str) -> int:
-    """Create a test key, wait until every HSM has it, and destroy it.
+    """Test replication: create a key, wait until every HSM has it, and delete it.
 
     Outside the lab this needs `canary = true` in the context and a crypto user without other keys. PKCS#11 shows a
     cluster as one token, so cloudhsm-cli on a client host is asked whether every HSM has the key; without a client

@@ -81,7 +81,10 @@ _SINCE = click.option(
 @click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def show_history(session: Session, scope: str | None, since: str) -> int:
-    """List the checks of this machine, or of the whole team, oldest first."""
+    """List earlier sync checks, oldest first.
+
+    With a shared state it lists those of the whole team. For a summary use `sync report`.
+    """
     return session.show_local(HISTORY, tuple(map(_check, _checks(session, scope, since))))
 
 
@@ -89,7 +92,10 @@ def show_history(session: Session, scope: str | None, since: str) -> int:
 @click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def report_history(session: Session, scope: str | None, since: str) -> int:
-    """Summarize earlier checks: how often all was OK, how long problems lasted, which keys and replicas had them."""
+    """Summarize earlier sync checks: how often they passed, and how long problems lasted.
+
+    For each single check use `sync history`.
+    """
     checks = _checks(session, scope, since)
     scopes = dict.fromkeys(check.scope for check in checks)
     found = tuple(_report([check for check in checks if check.scope == name]) for name in scopes)

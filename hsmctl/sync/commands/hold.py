@@ -36,7 +36,7 @@ _REASON = click.option("--reason", metavar="TEXT", required=True, help="Reason (
 @click.argument("cluster", type=CLUSTER_NAME)
 @_REASON
 def put(session: Session, cluster: str, reason: str) -> int:
-    """Put a cluster on hold: hsmctl refuses to remove HSMs or keys, scale down or migrate.
+    """Put a cluster on hold, which blocks removing HSMs or keys, scaling down and migrating.
 
     Use it when an HSM may hold the only copy of a key.
     """
@@ -57,7 +57,7 @@ def release(session: Session, cluster: str, reason: str) -> int:
     return session.show_local(RELEASED, _row(session.stored.use(ClusterHolds).release(cluster, reason)))
 
 
-noun = Noun("hold", "Put clusters on hold, so that nothing is removed.", put, list_holds, release)
+noun = Noun("hold", "Block deletions on a cluster until the hold is released.", put, list_holds, release)
 
 
 def _row(hold: Hold) -> HoldRow:
