@@ -401,7 +401,7 @@ class UserAccounts(AdminPlans):
 
 
 def _setting_uses(step: Step, found: StepResults) -> Uses:
-    admin, place = admin_uses(step, found), place_uses(RoleInputs.of(step.inputs).sink)
+    admin, place = admin_uses(step, found), place_uses(step.inputs.get("sink", ""))
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 

@@ -20,7 +20,6 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import (
-    CHECK_ADDRESSES,
     HsmCreation,
     HsmDeletion,
     add_steps,
@@ -138,7 +137,7 @@ class Hsms(Service):
             ClusterAction.WAIT_GONE: Runner(self._wait_gone),
             ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
             ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
-            CHECK_ADDRESSES: Runner(self._check_clients),
+            ClusterAction.CHECK_ADDRESSES: Runner(self._check_clients),
         }
 
     def _adding(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:

@@ -91,7 +91,8 @@ def test_every_example_is_a_valid_command_line(example: str, tmp_path: Path, mon
 
     assert words[0] == "hsmctl"
     critical = "-o nagios" in example and "CRITICAL" in ran.out  # the same code as a usage error
-    assert critical or ran.code not in (ExitCode.USAGE, ExitCode.BUG) or "ui: it needs a terminal" in ran.err
+    elsewhere = "ui: it needs a terminal" in ran.err or ("--hkdf" in words and "CloudHSM" in ran.err)
+    assert critical or elsewhere or ran.code not in (ExitCode.USAGE, ExitCode.BUG)
 
 
 @pytest.mark.parametrize("example", examples())

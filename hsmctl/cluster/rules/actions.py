@@ -13,6 +13,7 @@ class ClusterAction(StrEnum):
     CREATE_HSM = "create-hsm"
     WAIT_HSM = "wait-hsm"
     DELETE_HSM = "delete-hsm"
+    CHECK_ADDRESSES = "check-client-addresses"
     WAIT_GONE = "wait-gone"
     WAIT_COUNTS = "wait-counts"
     WAIT_BACKUP = "wait-backup"

@@ -20,8 +20,6 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import DESCRIBES
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
-CHECK_ADDRESSES = "check-client-addresses"
-
 USUAL_HSM = timedelta(minutes=6)
 """CreateHsm to ACTIVE took about 313 s on a small hsm2m cluster (a third party's measurement)."""
 
@@ -122,7 +120,7 @@ def asking_for(steps: Sequence[Step], old: Mapping[str, Sequence[str]]) -> tuple
 def check_clients_step() -> Step:
     """Compare the addresses that the client hosts have with those of the HSMs."""
     says = "check which clients need new addresses"
-    return Step(action=CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBES)
+    return Step(action=ClusterAction.CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBES)
 
 
 def compare_counts_step(cluster: Cluster) -> Step:

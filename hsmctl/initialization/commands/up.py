@@ -17,11 +17,12 @@ from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, override_options, run_change, run_with_progress
-from hsmctl.cli.parameters import Rare
+from hsmctl.cli.parameters import OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.commands.cluster_change import creation_options
+from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.initialization.cluster_up import SWITCH_CLIENT, ClusterUp, UpRequest, asks_the_same, may_be_replaced
@@ -50,7 +51,7 @@ class UpResult:
 @verb(
     "up",
     "hsmctl --lab cluster up orders --hsms 3 --confirm orders",
-    "hsmctl cluster up orders --ca-key ca.key --ca-cert ca.crt --sink secretsmanager:hsm/admin --dry-run",
+    "hsmctl cluster up orders --subnet subnet-a --ca-key ca.key --ca-cert ca.crt --sink ssm:/hsm/admin --dry-run",
     "hsmctl cluster up cluster-a2b3c4d5e6f --trust-anchor root.pem",
 )
 @click.argument("name")
@@ -79,7 +80,10 @@ class UpResult:
 @identity_options
 @partial(authority_options, partly=True)
 @click.option(
-    "--csr-out", cls=Rare, metavar="FILE", default="", help="File for the CSR of an offline CA. Default: NAME.csr."
+    "--csr-out",
+    cls=Rare,
+    type=OutputPath(CSR_FILE, dir_okay=False),
+    help="File for the CSR of an offline CA. Default: NAME.csr.",
 )
 @click.option(
     SWITCH_CLIENT, cls=Rare, metavar="REASON", default="", help="Allow a client host that is configured for other HSMs."
@@ -113,7 +117,7 @@ def up(
     """
     if not name.strip() or not name.isprintable() or len(name) > 255:
         raise UsageError("the cluster's name", "it has 1 to 255 printable characters", "hsmctl cluster up orders")
-    texts["csr_out"] = absolute(texts["csr_out"] or f"{name}.csr") if authority.get("ca") == "offline" else ""
+    texts["csr_out"] = absolute(str(texts["csr_out"] or f"{name}.csr")) if authority.get("ca") == "offline" else ""
     request = UpRequest(
         name=name, hsms=hsms, new=new, peers=peers, identity=identity, authority=authority, waivers=waivers, **texts
     )
