@@ -13,6 +13,7 @@ from xml.etree import ElementTree
 
 from hsmctl.lab.aws.describe import DIRECT_CONNECT, EC2, ROWS, DescribeRequest
 from hsmctl.lab.aws.ec2_protocol import NAMESPACE, Ec2Model, parse_form, parse_request
+from hsmctl.lab.aws.instance_profiles import associate, with_profiles
 from hsmctl.lab.aws.json_model import JsonModel
 from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
 from hsmctl.lab.aws.router import Gap
@@ -30,6 +31,7 @@ def network_gaps(
     processes, lines = _Ec2(document, region, rest, beside), _DirectConnect(document, region)
     return {
         **{("ec2", name): partial(processes.answer, name) for name in EC2},
+        ("ec2", "AssociateIamInstanceProfile"): processes.associate_profile,
         **{("directconnect", name): partial(lines.answer, name) for name in DIRECT_CONNECT},
     }
 
@@ -58,11 +60,19 @@ class _Ec2:
         ours = _ids(document)
         if named and ours.isdisjoint(named):
             return self._rest.answer(call)
+        if operation == "DescribeInstances":
+            document = with_profiles(self._rest, call, document)
         found = self._from_document(operation, asked, document)
         if operation == "DescribeSecurityGroups":
             every = replace(call, body=b"Action=DescribeSecurityGroups&Version=2016-11-15")
             found = _with_allowed_ranges(found, self._rest.answer(every))
         return found if named else _merged(found, self._rest.answer(call), ours)
+
+    def associate_profile(self, call: Call) -> Answer:
+        form = parse_form(call.body)
+        if call.region != self._region or form.get("InstanceId") not in _ids(self._document()):
+            return self._rest.answer(call)
+        return self._model.answer("AssociateIamInstanceProfile", associate(self._rest, call, form))
 
     def _from_document(self, operation: str, asked: DescribeRequest, document: Document) -> Answer:
         return self._model.answer(operation, EC2[operation](document, asked))
