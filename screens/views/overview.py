@@ -218,4 +218,7 @@ class OverviewScreen(ClusterBaseScreen):
             ((f" {age(facts.at, minutes[0])} ago", TextRole.MUTED),),
         )
         self._sessions_head.draw(lambda room: [apart(latest, peak, room.width)])
-        self._sessions_axis.draw(lambda room: [apart(first, (("now", TextRole.MUTED),), room.width)])
+        if len(values) > 1:
+            self._sessions_axis.draw(lambda room: [apart(first, (("now", TextRole.MUTED),), room.width)])
+        else:
+            self._sessions_axis.show([((" The chart begins with the next minute", TextRole.MUTED),)])

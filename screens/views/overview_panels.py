@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import REACHES, Mark, Tone
 from hsmctl.base.text_format import age, counted
+from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.status.rules.finding import StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
@@ -68,7 +69,7 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
         return _words(Mark.UNREADABLE, str(outcome.error) if outcome else "not read", room.width)
     ready = [each for each in outcome.value if each.state is BackupState.READY and each.created]
     newest = max((each.created for each in ready if each.created), default=None)
-    finding = status.on(StatusTopic.BACKUP)
+    finding = next((it for it in status.findings if it.topic is StatusTopic.BACKUP and not it.about), None)
     days = {each.created.date() for each in ready if each.created}
     last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_DAYS))]
     gap = " " if room.width >= _ROOMY else ""
@@ -77,12 +78,18 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
     ]
     rows: list[tuple[Mark | None, str, str | Spans]] = [
         (finding_mark(finding) if finding else None, "Latest", f"{age(now, newest)} ago" if newest else "none"),
+        _restore_test(status.facts.last_drill, now),
         (None, "Retention", counted(cluster.backup_retention_days, "day") if cluster.backup_retention_days else "?"),
         (None, f"Last {_DAYS} days" if gap else f"{_DAYS} days", tuple(marks)),
         (None, "Ready to restore", f"{len(ready):,}"),
-        (None, "Never expire", f"{sum(each.never_expires for each in ready):,}"),
     ]
     return [_row(*each, room.width) for each in rows]
+
+
+def _restore_test(drill: PastDrill | None, now: datetime) -> tuple[Mark | None, str, str]:
+    if drill is None:
+        return None, "Restore test", "none"
+    return Mark.REPORTED if drill.passed else Mark.BAD, "Restore test", f"{age(now, drill.at)} ago"
 
 
 class Meter(Area):

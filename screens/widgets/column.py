@@ -98,7 +98,7 @@ def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
     """Join spaces to the text before them: the terminal draws a line of few pieces faster."""
     whole, its = "", TextRole.PLAIN
     for text, role in spans:
-        if role is its or (text.isspace() and FILLED.isdisjoint((its, role))):
+        if role is its or (text.isspace() and its not in FILLED and role not in FILLED):
             whole += text
         else:
             if whole:

@@ -50,8 +50,15 @@ Span = tuple[str, TextRole]
 """A piece of text and its role."""
 Spans = tuple[Span, ...]
 SPACE: Span = (" ", TextRole.PLAIN)
-FILLED = frozenset({TextRole.KEYCAP, TextRole.LOUD, *(each for each in TextRole if each.endswith("chip"))})
-"""The roles that have a background of their own."""
+FILLED = {
+    TextRole.KEYCAP: "bold $accent on $panel",
+    TextRole.LOUD: "bold reverse $error",
+    TextRole.GOOD_CHIP: "bold reverse $success",
+    TextRole.WARN_CHIP: "bold reverse $warning",
+    TextRole.ACCENT_CHIP: "bold reverse $accent",
+    TextRole.PRIMARY_CHIP: "bold reverse $primary",
+}
+"""The roles that have a background of their own, and their styles: `Content` takes none from a class."""
 
 _ROLES = {
     Tone.GOOD: TextRole.GOOD,
@@ -97,7 +104,8 @@ def is_problem(mark: Mark) -> bool:
 def content(lines: Iterable[Iterable[Span]]) -> Content:
     """Turn lines of spans into Textual content. Markup and control characters have no effect."""
     return Content("\n").join(
-        Content.assemble(*((printable(text), f".{role}") for text, role in line if text)) for line in lines
+        Content.assemble(*((printable(text), FILLED.get(role, f".{role}")) for text, role in line if text))
+        for line in lines
     )
 
 
