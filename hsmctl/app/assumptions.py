@@ -52,7 +52,7 @@ _FIRST_VENDOR_NUMBER = 0x80000000
 _SECONDS = 60.0
 """The time limit of one test."""
 _POLICY = "hsmctl iam policy viewer"
-_REPORT = "hsmctl doctor --out report.json, and attach the file to a bug report"
+_REPORT = "hsmctl doctor --out report.json, for a bug report"
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +167,9 @@ class Assumptions:
             return _not_tested(f"{KEY_METRIC} has too few values", "try again in a few minutes")
         period, delay = min(steps), max(self._clock.now() - values[-1].at for values in series)
         says = f"one value every {lasting(period)}; the newest is {lasting(delay)} old"
-        return _holds(says, holds=period <= timedelta(minutes=1) and delay <= timedelta(minutes=10))
+        if max(period, delay) > timedelta(minutes=5):
+            return Tested(FindingLevel.WARN, says, _REPORT)
+        return Tested(FindingLevel.OK, says)
 
     def _audit_log(self) -> Tested:
         log, cluster_id, now = self._connection.use(AwsAuditLog), self._cluster.cluster_id, self._clock.now()
@@ -183,7 +185,7 @@ class Assumptions:
             total = len(read.entries) + read.unreadable
             return _holds(f"{unreadable:,} of {total:,} entries have an unknown format", holds=False)
         new = _matching(r"CN_[A-Z0-9_]{1,40}", {entry.opcode for entry in read.entries} - OPCODES.keys())
-        says = f"all {counted(len(read.entries), 'event')} of one HSM are readable"
+        says = f"read {counted(len(read.entries), 'event')} of one HSM in the expected format"
         return Tested(FindingLevel.OK, f"{says}; shown by name only: {new}" if new else says)
 
     def _cloudtrail(self) -> Tested:
@@ -249,7 +251,7 @@ class Assumptions:
         self._keys = sum(key.token for key in keys)
         if vague := sum(key.coverage not in (FULL, INCONSISTENT) for key in keys):
             return _holds(f"key list lacks the coverage of {vague:,} of {len(keys):,} keys", holds=False)
-        return Tested(FindingLevel.OK, f"key list reports the coverage of all {counted(len(keys), 'key')}")
+        return Tested(FindingLevel.OK, f"key list reports the coverage of {counted(len(keys), 'key')}")
 
     def _each_hsm(self) -> Tested:
         if not self._host:
