@@ -174,7 +174,7 @@ class PostureChecks(Service):
             "host_roles": lambda: iam.host_roles(tuple(self._instances)),
             "trails": records.trails,
             "alarms": records.alarms,
-            "copies": self._copies_elsewhere,
+            "copies": self.copies_elsewhere,
             "stores": self.use(AwsKeyStores).all,
             "watches": records.watches,
             "backups": self.plane.backups,
@@ -217,7 +217,7 @@ class PostureChecks(Service):
         marked = (*(each for each in found if each.never_expires), *pending_early(known, cluster, self.clock.now()))
         return BackupSharing(accounts=accounts, total=len(found), marked=marked)
 
-    def _copies_elsewhere(self) -> BackupCopies:
+    def copies_elsewhere(self) -> BackupCopies:
         """Read the backups of all other regions, and keep the copies from this one."""
         here = self.account.region
         others = [region for region in self.aws.regions() if region != here]
