@@ -49,6 +49,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
+    from hsmctl.screens.state.sync_check import CheckOptions
     from rich.console import RenderableType
     from textual.timer import Timer
 
@@ -209,10 +210,10 @@ class HsmctlApp(App[None]):
             session.outdate()
         self.look()
 
-    def check(self, cluster: Cluster) -> None:
-        """Compare a cluster's replicas in the background."""
+    def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Check a cluster in the background."""
         session = self.sessions.of(cluster) or self.session
-        self._start(partial(session.check, cluster), "check")
+        self._start(partial(session.check, cluster, options), "check")
 
     def save_preferences(self, preferences: Preferences) -> None:
         """Save these preferences."""
@@ -462,7 +463,7 @@ class HsmctlApp(App[None]):
         if noun == FLEET.name:
             return cast("BaseScreen", self.screen_stack[0])
         session = (self.sessions.of(cluster) if cluster else None) or self.session
-        kind = screen_class(noun, by_coverage=session.by_coverage)
+        kind = screen_class(noun)
         about: tuple[object, ...] = (self.sessions if issubclass(kind, OverallScreen) else session,)
         name = f"{kind.__name__} {id(about[0])}"
         if issubclass(kind, ClusterBaseScreen):

@@ -9,7 +9,6 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import groupby
 
 from hsmctl.screens.state.next_steps import KEYS_CHANGING, KEYS_DIFFER, NO_ANSWER
 from hsmctl.screens.state.problem import Problem
@@ -47,7 +46,7 @@ _ERRNO = re.compile(r"\[Errno -?\d+\] ")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgreeingKeys:
-    """Keys that agree and are known equally well."""
+    """The keys that agree."""
 
     worst: Cell
     count: int
@@ -66,7 +65,7 @@ class CheckSummary:
     wrong: int
     """How many of these differ."""
     agreements: tuple[AgreeingKeys, ...]
-    """Keys that agree, the least certain first."""
+    """The keys that agree as one row; none if there are none."""
     worst: Mapping[str, Cell]
     """The worst result by replica name."""
     problems: tuple[Problem, ...]
@@ -87,7 +86,7 @@ def summarize(report: Report) -> CheckSummary:
         words=report.words,
         different=different,
         wrong=len(report.differences),
-        agreements=tuple(_agreements(report.rows[len(different) :])),
+        agreements=tuple(_agreeing(report.rows[len(different) :])),
         worst=dict(zip(names, _weakest(kinds), strict=True)) if kinds else {},
         problems=tuple(_findings(report, different)),
         reasons=dict(_reasons(report, different)),
@@ -95,11 +94,10 @@ def summarize(report: Report) -> CheckSummary:
     )
 
 
-def _agreements(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
-    """Group keys that agree by how well they are known. `rows` is sorted that way."""
-    for worst, group in groupby(rows, key=lambda row: row.worst):
-        kinds = Counter(row.cells for row in group)
-        yield AgreeingKeys(worst=worst, count=kinds.total(), cells=_weakest(kinds))
+def _agreeing(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
+    """Combine the keys that agree, if there are any."""
+    if rows:
+        yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_weakest({row.cells for row in rows}))
 
 
 def _weakest(kinds: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import cluster_mark, finding_mark, hsm_mark, problems_of
+from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, finding_mark, hsm_mark, problems_of
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import KnownCluster, LastKnown
 from hsmctl.screens.state.problem import Problem
@@ -92,7 +92,8 @@ def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | Non
     check = fleet.check(cluster)
     keys = next((each.mark for each in found if each.noun == "sync"), None)
     unchecked = Mark.PENDING if check.running else Mark.UNPROVEN if cluster.state in RUNNING_STATES and active else None
-    yield keys or (Mark.REPORTED if check.complete else unchecked), "Key sync"
+    checked = Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
+    yield keys or (checked if check.complete else unchecked), "Key sync"
     yield from ((worst(noun, topic), name) for name, noun, topic in _AREAS)
 
 

@@ -44,6 +44,7 @@ class ArgumentKind(StrEnum):
     TOKEN = "token"  # noqa: S105 - what it takes, not a secret
     TIME = "time"
     BACKUP = "backup"
+    CHECK = "options"
 
 
 def always(_: BaseScreen) -> bool:

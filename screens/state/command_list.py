@@ -83,7 +83,13 @@ DESCRIBE = UiCommand(name="describe", label="details", help="show all details of
 FIX = UiCommand(name="fix", help="open the fix of the selected problem; in Network, copy it", key="f")
 COPY = UiCommand(name="copy", help="copy the id of the selected item", key="y")
 ALL_KEYS = UiCommand(name="all", help="show all keys, or only those that differ", key="a")
-CHECK = UiCommand(name="check", help="check now that every HSM has every key", key="c", available=has_readable_keys)
+CHECK = UiCommand(
+    name="check",
+    help="check now that every HSM has every key",
+    key="c",
+    takes=ArgumentKind.CHECK,
+    available=has_readable_keys,
+)
 HOLD = UiCommand(
     name="hold",
     help="put the cluster on hold: nothing can be deleted from it",

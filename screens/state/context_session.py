@@ -6,6 +6,8 @@ widget.
 
 from __future__ import annotations
 
+from asyncio import Lock
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -25,7 +27,7 @@ from hsmctl.connection import Connection
 if TYPE_CHECKING:
     from hsmctl.screens.state.outside_changes import Circumstances
     from hsmctl.screens.state.running_change import RunningChange
-    from hsmctl.screens.state.sync_check import SyncCheck
+    from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
     from hsmctl.aws.cluster import Backup, Cluster
     from hsmctl.change.rules.event import Event
@@ -62,6 +64,7 @@ class ContextSession:
         """Counts the moments at which everything read before became outdated."""
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
+        self._checking: defaultdict[str, Lock] = defaultdict(Lock)
         self._circumstances: Circumstances | None = None
         self._reading_status = self._reading_unfinished = False
 
@@ -165,20 +168,30 @@ class ContextSession:
     def by_coverage(self) -> bool:
         """Whether clusters are checked by what they report, because a real cluster is one replica to its clients.
 
-        As in `sync check`, a context with tokens is checked by asking each token.
+        As in `sync check`, so is the lab, and a context with tokens is checked by asking each token.
         """
         context = self.connection.context
         return not self.lab and not context.tokens and bool(context.clients or context.clusters)
 
-    async def check(self, cluster: Cluster) -> None:
-        """Compare the cluster's replicas, or check what it reports; results are published as they arrive."""
-        check = self.fleet.check(cluster)
-        if check.running:
+    async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Check the cluster with these options, or as before; results are published as they arrive.
+
+        New options wait for a check that is running. Keys are used only once, when the options ask for it.
+        """
+        if options is None and self.fleet.check(cluster).running:
             return
+        async with self._checking[cluster.cluster_id]:
+            await self._check(cluster, options)
+        if self.lab and self._outdated(cluster.cluster_id):
+            await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
+
+    async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
+        check = self.fleet.check(cluster)
+        check = replace(check, options=replace(options, nonce=None)) if options else check
         check, self._read_in[cluster.cluster_id] = replace(check, running=True), self.epoch
         self._keep(cluster, check)
         try:
-            async for grown in self._checked(cluster, check):
+            async for grown in self._checked(cluster, check, options or check.options):
                 check = grown
                 self._keep(cluster, check)
             check = replace(check, error=None)
@@ -188,18 +201,20 @@ class ContextSession:
             self._keep(
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
-        if self.lab and self._outdated(cluster.cluster_id):
-            await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
-    async def _checked(self, cluster: Cluster, check: SyncCheck) -> AsyncIterator[SyncCheck]:
-        if self.by_coverage:
-            from hsmctl.screens.state.run_coverage_check import check_coverage
+    async def _checked(
+        self, cluster: Cluster, check: SyncCheck, options: CheckOptions | None
+    ) -> AsyncIterator[SyncCheck]:
+        if (options.levels or options.each_hsm) if options else self.by_coverage:
+            from hsmctl.screens.state.run_coverage_check import check_cluster
 
-            yield await check_coverage(self.connection, cluster, check)
+            yield await check_cluster(self.connection, cluster, check)
             return
         from hsmctl.screens.state.run_sync_check import check_replicas
 
-        async for grown in check_replicas(self.connection, self._replicas(cluster), check):
+        async for grown in check_replicas(
+            self.connection, self._replicas(cluster), check, options.nonce if options else None
+        ):
             yield grown
 
     async def apply(self, plan: Plan) -> RunningChange:
@@ -294,8 +309,7 @@ class ContextSession:
             return False
         if check.login_refused or self._outdated(cluster.cluster_id):
             return self._outdated(cluster.cluster_id)
-        old = check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
-        return old or check.replicas != self.connection.replicas(cluster)
+        return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
     def _know(self, fleet: FleetState) -> None:
         self.fleet = fleet
@@ -306,7 +320,7 @@ class ContextSession:
 
 
 def _read_status(connection: Connection, *, lab: bool) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters, on a thread. In the lab it includes users, which its key check leaves out."""
+    """Read the status of all clusters, on a thread. In the lab it includes users, whichever way keys are checked."""
     from hsmctl.status.status import StatusChecks, StatusOptions
 
     return connection.use(StatusChecks).look(

@@ -11,11 +11,18 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import REACHES, Mark
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.probe import ProbeResult
-from hsmctl.net.rules.finding import WORST_FIRST, PairResult, summary
+from hsmctl.net.rules.finding import PairResult
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, ProbeVerdict, combine
 
 Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
+_WORDS = {Mark.BAD: "blocked", Mark.UNREADABLE: "unknown", Mark.ATTENTION: "disputed", Mark.PARTIAL: "degraded"}
+_SENTENCES = {
+    Mark.BAD: "{} cannot reach {}",
+    Mark.UNREADABLE: "Could not tell whether {} reaches {}",
+    Mark.ATTENTION: "The test from {} to {} contradicts the configuration",
+    Mark.PARTIAL: "The connection from {} to {} is not reliable",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,17 +101,43 @@ class Reachability:
             return Mark.ATTENTION
         return Mark.PROVED if both.verdict is ProbeVerdict.REACHABLE else REACHES[both.verdict]
 
-    def summary(self) -> tuple[Mark, str]:
-        """Summarize open paths, probe results, and failed requests."""
-        verdicts = [pair.verdict for pair in self.pairs]
-        worst = next(verdict for verdict in WORST_FIRST if verdict in verdicts)
+    def word(self, pair: PairResult) -> str:
+        """Return the result of a path in a word."""
+        return _WORDS.get(self.mark(pair), "open")
+
+    def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
+        """Return the sign, the word and the sentence for the worst client. `zones` has the zone of each HSM."""
+        ways, hsms = self.ways, self.hsms
+        worst = self.worst(ways[0])
+        mark, clients = self.mark(worst), {each.name for each in ways}
+        if mark not in _WORDS:
+            who = f"{ways[0].name} can" if len(clients) == 1 else f"All {len(clients)} clients can"
+            return mark, "open", f"{who} reach {f'all {len(hsms)} HSMs' if hsms[1:] else hsms[0]}"
+        hit = {hsm for hsm, pair in ways[0].pairs.items() if self.mark(pair) is mark}
+        zone = zones.get(worst.hsm)
+        if len(hit) == 1:
+            which = worst.hsm
+        elif len(hit) == len(hsms):
+            which = f"any of the {len(hit)} HSMs" if mark is Mark.BAD else f"the {len(hit)} HSMs"
+        elif hit == {hsm for hsm in hsms if zones.get(hsm) == zone}:
+            which = f"the {len(hit)} HSMs in {zone}"
+        else:
+            which = f"{len(hit)} of {len(hsms)} HSMs"
+        others = {each.name for each in ways if self.problem_count(each)} - {ways[0].name}
+        more = f" (and {counted(len(others), 'more client')} with problems)" if others else ""
+        return mark, _WORDS[mark], _SENTENCES[mark].format(ways[0].name, which) + more
+
+    def summary(self, tested: str) -> str:
+        """Count the open paths, the test results and the failed requests. `tested` is the age of the test."""
+        opened = sum(self.mark(pair) not in _WORDS for pair in self.pairs)
         both = [found for pair in self.pairs if (found := self.together(pair))]
         agreeing = sum(each.agreement is Agreement.AGREES for each in both)
-        told = [summary(verdicts)]
-        told += [f"configuration and probe agree: {agreeing} of {len(both)}"] if both else []
-        told += [f"{counted(self.failed_requests, 'request')} to AWS failed"] if self.failed_requests else []
-        told += [] if both else ["from AWS's configuration, not tested; c tests it"]
-        return min([REACHES[worst], *map(self.mark, self.pairs)], key=rank), " · ".join(told)
+        told = f"{opened} of {counted(len(self.pairs), 'path')} open"
+        if both:
+            told += f". A test {tested} ago agrees with the configuration on {agreeing} of {len(both)}."
+        else:
+            told += " in the AWS configuration; not tested."
+        return told + (f" {counted(self.failed_requests, 'request')} to AWS failed." if self.failed_requests else "")
 
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:
         """Add a probe result."""

@@ -6,30 +6,53 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.run_sync_check import concluded, past_checks
+from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import Mark
+from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 
 COVERAGE_SECONDS = 180.0
 """Time limit for cloudhsm-cli to list users and keys, including the time to type a password."""
-COVERAGE_MARKS = {
-    EvidenceSeverity.DRIFT: Mark.BAD,
-    EvidenceSeverity.ATTRIBUTES: Mark.ATTRIBUTES,
-    EvidenceSeverity.UNSEEN: Mark.UNREADABLE,
-    EvidenceSeverity.NOTE: Mark.ATTENTION,
-}
 
 
-async def check_coverage(connection: Connection, cluster: Cluster, before: SyncCheck) -> SyncCheck:
-    """Check the cluster with every source of evidence.
+async def check_cluster(connection: Connection, cluster: Cluster, before: SyncCheck) -> SyncCheck:
+    """Check the cluster by its evidence; or HSM by HSM, if that is wanted and works.
 
     Raises:
         HsmctlError: no source answered.
     """
-    ask = partial(connection.use(ClusterChecks).check_and_record, cluster, frozenset(EvidenceLevel))
-    report = await call(ask, seconds=COVERAGE_SECONDS)
-    return replace(before, coverage=report, at=connection.clock.now())
+    options, not_read = before.options or CheckOptions(), None
+    limit = (options.seconds or 0.0) + COVERAGE_SECONDS
+    if options.each_hsm:
+        try:
+            return await call(partial(_each_hsm, connection, cluster, before, options), seconds=limit)
+        except HsmctlError as error:
+            not_read = error
+    checked = await call(partial(_evidence, connection, cluster, before, options), seconds=limit)
+    return replace(checked, not_read=not_read)
+
+
+def _evidence(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
+    levels, clock = options.levels or frozenset(EvidenceLevel), connection.clock
+    deadline = options.seconds and clock.monotonic() + options.seconds
+    report = connection.use(ClusterChecks).check_and_record(cluster, levels, options.client, deadline)
+    past = past_checks(connection, cluster.cluster_id)
+    return replace(before, coverage=report, judgement=None, replicas=(), past=past, at=clock.now())
+
+
+def _each_hsm(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:
+    from hsmctl.sync.commands.run_check import remember_comparison
+    from hsmctl.sync.each_hsm import EachHsmChecks
+
+    report = connection.use(EachHsmChecks).check(cluster, options.client, seconds=options.seconds or COVERAGE_SECONDS)
+    now = connection.clock.now()
+    for user in report.scope.users[: 1 if report.differences else None]:  # a problem is stored once
+        remember_comparison(connection.history, report, user, now)
+    judgement, past = concluded(connection, report)
+    replicas = tuple(reading.replica for reading in report.readings)
+    before = replace(before, coverage=None, not_read=None, through_host=True)
+    return replace(before, judgement=judgement, replicas=replicas, past=past, at=now)

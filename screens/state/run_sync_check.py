@@ -42,16 +42,18 @@ _SHARE, _LONGEST = 3.0, 2.0
 
 
 async def check_replicas(
-    connection: Connection, replicas: tuple[Replica, ...], before: SyncCheck
+    connection: Connection, replicas: tuple[Replica, ...], before: SyncCheck, nonce: bytes | None
 ) -> AsyncIterator[SyncCheck]:
     """Yield the check each time more results have arrived."""
     known = {reading.replica: reading for reading in (before.report.readings if before.report else ())}
     accused = _accused(before.report) if before.report else frozenset()
-    check = replace(before, replicas=replicas, waiting_for=frozenset(replica.name for replica in replicas))
+    names = frozenset(replica.name for replica in replicas)
+    check = replace(before, replicas=replicas, waiting_for=names, coverage=None, not_read=None, through_host=False)
+    seconds = (before.options and before.options.seconds) or CHECK_SECONDS
     yield check
-    async for batch in stream_calls(partial(_run, connection, replicas)):
+    async for batch in stream_calls(partial(_run, connection, replicas, seconds, nonce)):
         if isinstance(batch[-1], Report):
-            judgement, past = await call(partial(_concluded, connection, batch[-1]))
+            judgement, past = await call(partial(concluded, connection, batch[-1]))
             yield replace(check, judgement=judgement, past=past, at=connection.clock.now())
             return
         answers = [each for each in batch if isinstance(each, Reading)]
@@ -64,19 +66,29 @@ async def check_replicas(
         await asyncio.sleep(min(_LONGEST, _SHARE * (monotonic() - began)))
 
 
-def _run(connection: Connection, replicas: Sequence[Replica], tell: Callable[[Reading | Report], None]) -> None:
+def _run(
+    connection: Connection,
+    replicas: Sequence[Replica],
+    seconds: float,
+    nonce: bytes | None,
+    tell: Callable[[Reading | Report], None],
+) -> None:
     """Run the check and report each first reading, then the result."""
-    tell(connection.use(ReplicaChecks).check(replicas, seconds=CHECK_SECONDS, heard=tell))
+    tell(connection.use(ReplicaChecks).check(replicas, seconds=seconds, nonce=nonce, heard=tell))
 
 
-def _concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:
+def concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:
     """Summarize the result and load the earlier checks, on a thread."""
+    return summarize(report), past_checks(connection, scope(report))
+
+
+def past_checks(connection: Connection, of: str) -> tuple[PastCheck, ...]:
+    """Load the recent checks of a cluster or of tokens, on a thread."""
     try:
-        past = connection.history.checks(scope(report), connection.clock.now() - REMEMBERED)
+        return connection.history.checks(of, connection.clock.now() - REMEMBERED)
     except (Unreachable, Conflict) as error:
         _logger.warning("earlier checks cannot be shown: %s", error)
-        past = ()
-    return summarize(report), past
+        return ()
 
 
 def _so_far(readings: Sequence[Reading], accused: frozenset[Accused]) -> CheckSummary:

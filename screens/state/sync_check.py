@@ -13,15 +13,36 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.check_summary import CheckSummary
 
     from hsmctl.state.rules.past_check import PastCheck
+    from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
     from hsmctl.sync.rules.cluster_verdict import CoverageReport
     from hsmctl.sync.rules.comparison import Report
     from hsmctl.token.rules.replica import Reading, Replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CheckOptions:
+    """How a cluster is checked."""
+
+    levels: frozenset[EvidenceLevel] = frozenset()
+    """The levels of a real cluster's evidence; none if HSMs or tokens are read one by one."""
+    each_hsm: bool = False
+    """Whether HSMs are read one by one through a client host."""
+    client: str | None = None
+    seconds: float | None = None
+    nonce: bytes | None = None
+    """The random number that each key is to use, which proves it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class SyncCheck:
     """The last check of a cluster, and the one that is running."""
 
+    options: CheckOptions | None = None
+    """The options typed last, which later checks keep; None for those of a plain `sync check`."""
+    not_read: HsmctlError | None = None
+    """Why single HSMs were not read through a client host, so that `coverage` was read instead."""
+    through_host: bool = False
+    """Whether the HSMs of `judgement` were read through a client host."""
     replicas: tuple[Replica, ...] = ()
     judgement: CheckSummary | None = None
     coverage: CoverageReport | None = None
@@ -58,8 +79,14 @@ class SyncCheck:
         return (
             any(isinstance(each, PinRefused) for each in denied)
             or isinstance(self.error, Denied)
+            or isinstance(self.not_read, PinRefused)
             or any(map(_refused, readings))
         )
+
+    @property
+    def noun(self) -> str:
+        """What is compared: HSMs, or the tokens of a context."""
+        return "HSM" if all(replica.name.startswith("hsm-") for replica in self.replicas) else "token"
 
     def reading(self, name: str) -> Reading | None:
         """Return the answer of a replica."""

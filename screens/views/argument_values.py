@@ -48,7 +48,7 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
                 for form in FORMATS
             ]
         case ArgumentKind.KEY:
-            return sorted({str(key.identity) for key in _keys(screen)})
+            return sorted({str(key.identity) for key in _keys(screen)} | _labels(screen))
         case ArgumentKind.KEY_ID:
             return sorted({key.identity.key_id.hex() for key in _keys(screen) if key.identity.key_id})
         case ArgumentKind.TOKEN:
@@ -56,6 +56,9 @@ def argument_values(screen: BaseScreen, takes: ArgumentKind) -> Sequence[str]:
             return [*(each.name for each in screen.session.connection.context.tokens), *(hsm.hsm_id for hsm in hsms)]
         case ArgumentKind.CLIENT:
             return [each.name for each in screen.session.connection.context.clients]
+        case ArgumentKind.CHECK:
+            ways = ("login", *(("lab-node",) if screen.session.lab else ()), "each-hsm", "host", "control")
+            return (*(f"--via {way}" for way in ways), "--deep")
         case ArgumentKind.BUNDLE:
             return [f"evidence-{screen.cluster.cluster_id}-{_moment(screen)}.json"] if screen.cluster else ()
         case _:
@@ -66,6 +69,12 @@ def _keys(screen: BaseScreen) -> Iterable[Key]:
     """The keys that the last check of this cluster found."""
     judged = screen.session.fleet.check(screen.cluster).judgement if screen.cluster else None
     return (key for keys in judged.listed.values() for key in keys) if judged else ()
+
+
+def _labels(screen: BaseScreen) -> set[str]:
+    """The labels of the keys that the cluster reported at the last check."""
+    report = screen.session.fleet.check(screen.cluster).coverage if screen.cluster else None
+    return {key.label for key in report.evidence.keys or () if key.label} if report else set()
 
 
 def _moment(screen: BaseScreen) -> str:

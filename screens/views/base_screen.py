@@ -36,6 +36,7 @@ from hsmctl.screens.state.command_list import (
     OPERATION,
     OTHER_SCREENS,
     OVERVIEW,
+    SYNC,
     TABS,
     TIMELINE,
 )
@@ -596,10 +597,22 @@ class BaseScreen(Screen[None]):
         if description := self.describe(min(_WINDOW, self.size.width - 8)):
             self.app.push_screen(TextWindow(*description, subject=self.selected_id))
 
-    def action_check(self) -> None:
-        """Compare the cluster's replicas now."""
-        if self.cluster:
-            self.hsmctl_app.check(self.cluster)
+    def action_check(self, arguments: str = "") -> None:
+        """Check the cluster now. With arguments, which are those of `sync check`, the Sync tab shows the result."""
+        if not arguments:
+            if self.cluster:
+                self.hsmctl_app.check(self.cluster)
+            return
+        from hsmctl.screens.state.check_arguments import check_options
+
+        try:
+            name, options = check_options(arguments, self.session.connection)
+        except HsmctlError as error:
+            self.warn(f"{error}; {error.hint.replace('hsmctl sync check --deep', ':check --deep')}")
+            return
+        if cluster := self.session.fleet.cluster(name) if name else self.cluster:
+            self.hsmctl_app.check(cluster, options)
+        self.action_go(SYNC.name, name)
 
     @on(KeyLine.Chosen)
     async def _clicked(self, event: KeyLine.Chosen) -> None:

@@ -3,28 +3,23 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.cluster_problems import check_mark, hsm_mark, hsm_problem, replica_mark
-from hsmctl.screens.state.command_list import CEREMONY
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.tiles import Tile
 
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted
-from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES
+from hsmctl.base.text_format import age, counted, user_names
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
-
-if TYPE_CHECKING:
-    from hsmctl.sync.rules.comparison import Report
 
 _NO_DIFFERENCE = "no difference seen"
 """A value of `sync.rules.comparison.Verdict`, repeated here so that the first frame need not import that module."""
+_WORDS = {_NO_DIFFERENCE: "passed"}
 STALE = timedelta(minutes=5)
 """Age from which a result is dimmed."""
 
@@ -36,36 +31,41 @@ def result_cell(check: SyncCheck, now: datetime) -> Spans:
     return sign(mark), (f" {result_words(check)}", TextRole.MUTED if stale else TextRole.PLAIN)
 
 
-def result_lines(check: SyncCheck, width: int) -> list[Spans]:
-    """Show the result, its scope, and how many replicas answered; on two lines if it is too long for one."""
-    mark, judgement = check_mark(check), check.judgement
-    if judgement is None:
-        words, facts = result_words(check), check.coverage.checked if check.coverage else _next_step(check)
-    else:
-        words = judgement.words if check.complete else f"so far: {judgement.words}"
-        facts = " · ".join(
-            filter(
-                None,
-                (
-                    "" if "proved" in judgement.words else _grade(judgement.report),
-                    _scope(judgement.report),
-                    _answered(judgement.report, check),
-                ),
-            )
-        )
-    what: Spans = ((" ", TextRole.PLAIN), sign(mark), (f" {words}", role(mark)))
-    if len(words) + len(facts) + 6 > width:
-        return [what, ((f"   {facts}", TextRole.MUTED),)]
-    return [(*what, (f"   {facts}", TextRole.MUTED))]
+def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
+    """Return the sign, the word and the sentence of a check."""
+    mark, judged = check_mark(check), check.judgement
+    if check.error:
+        return Mark.UNREADABLE, "unknown", f"The last check failed: {error_text(check.error)}"
+    if check.coverage is not None:
+        return mark, _WORDS.get(check.coverage.verdict, check.coverage.verdict), check.coverage.headline
+    if judged is None:
+        if check.running:
+            return mark, "checking", "Reading keys, users and counts"
+        return mark, "not checked", "Press c to check that every HSM has every key and user"
+    report = judged.report
+    word = "checking" if mark is Mark.PENDING else _WORDS.get(report.verdict, report.verdict)
+    if judged.problems:
+        more = f" (and {counted(len(judged.problems) - 1, 'more problem')})" if judged.problems[1:] else ""
+        return mark, word, judged.problems[0].text + more
+    read = counted(len(report.readings) - len(report.unreadable), check.noun)
+    if report.scope.uneven:
+        return mark, word, f"The visible keys agree on {read}, but the numbers of other objects differ"
+    if len(check.replicas) == 1:
+        return Mark.UNPROVEN, "not compared", f"There is only {read}, with {counted(len(report.rows), 'key')}"
+    whole = check.complete and not report.unreadable
+    of = "" if whole else f" so far, of {len(check.replicas)}"
+    return mark, word, f"No differences found in {counted(len(report.rows), 'key')} on {read}{of}"
 
 
-def next_step_lines(cluster: Cluster, width: int) -> list[Spans]:
-    """Show the next step for a cluster that is not initialized or not activated."""
-    if cluster.state not in NOT_ACTIVATED_STATES:
-        return []
-    initialized = cluster.state is ClusterState.INITIALIZED
-    what = "activates it" if initialized else "initializes it"
-    return note_lines((f"▸ {CEREMONY.key}", TextRole.ACCENT), f"{what}; until then it cannot hold keys", width)
+def check_scope(check: SyncCheck) -> str:
+    """Return what was checked and what was not, in sentences."""
+    if check.coverage is not None or check.report is None:
+        return check.coverage.checked if check.coverage else ""
+    scope = check.report.scope
+    hidden = scope.total - scope.visible if scope.total is not None else 0
+    unseen = f" {counted(hidden, 'key')} of other users: by count only." if hidden > 0 else ""
+    unseen = unseen or ("" if scope.full else " Keys of other users were not visible.")
+    return f"Checked keys as {user_names(scope.users)}, not users or policies.{unseen}" if scope.users else ""
 
 
 def result_age(check: SyncCheck, now: datetime) -> str:
@@ -134,29 +134,3 @@ def key_count(check: SyncCheck, name: str) -> str:
 def _note(check: SyncCheck, name: str) -> str:
     shown = key_count(check, name)
     return f"{shown} keys" if shown[:1].isdigit() else shown
-
-
-def _next_step(check: SyncCheck) -> str:
-    if check.error:
-        return f"{check.error} · {check.error.hint}" if check.error.hint else str(check.error)
-    return "" if check.running else "press c to compare the keys on all replicas"
-
-
-def _scope(report: Report) -> str:
-    """Return how many keys the result covers."""
-    scope = report.scope
-    if not scope.users:
-        return ""
-    seen = f"{scope.visible:,}/{scope.total:,}" if scope.total is not None else f"{scope.visible:,} visible"
-    part = "" if scope.full else " (not every key is visible)" if scope.total is not None else ""
-    return f"{seen} keys as {', '.join(scope.users)}{part}"
-
-
-def _answered(report: Report, check: SyncCheck) -> str:
-    answered = f"{len(report.readings) - len(report.unreadable)}/{len(check.replicas)} replicas"
-    return f"{answered} · {counted(report.reads, 'read')}" if report.reads else answered
-
-
-def _grade(report: Report) -> str:
-    """Return how many keys are proved, in the numbers of `sync check`."""
-    return f"{report.proved:,} proved, {report.unproven:,} unproven" if report.rows and not report.unreadable else ""

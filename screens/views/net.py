@@ -6,307 +6,126 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import groupby
-from textwrap import wrap
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import stream
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CLIENT, DESCRIBE, FILTER, FIX, HELP, LINE, NEXT_HSM, PROBE
+from hsmctl.screens.state.command_list import CLIENT, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
-from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans
+from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.facts import error_details, error_lines
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
-from rich.cells import cell_len
-from textual import work
+from hsmctl.screens.widgets.tinted import TintedDetail
+from textual import on, work
+from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import REACHES, Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, counted, shortened
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.finding import Hop, HopKind, NetFinding, NetPath, NetSeverity, NetVerdict, PairResult
+from hsmctl.net.rules.finding import PairResult
 
-_PITCHES = (17, 11, 6, 3, 2)
+_PITCHES = (18, 14, 12, 3, 2)
 """Widths of an HSM's column, from wide to narrow; else 1."""
-_NAMED = 6
-"""From this width on, the heading shows the HSM's id, not only its number."""
-_PORT = 9
-_WHY = 28
-"""Widths of the columns beside the HSMs."""
+_NAMED = 12
+"""From this width on, a column has the HSM's id and a word beside each sign."""
+_LINK, _PORT = 16, 9
 
 
 def client_columns(
     known: Reachability, zones: Mapping[str, str], chosen: str, width: int
 ) -> tuple[TableColumn[ClientPaths], ...]:
-    """Return the columns for this width.
-
-    `zones` gives the zone of each HSM. The path shown below the table is marked: to the chosen HSM, or the worst one of
-    each client. There are no columns before the first result.
-    """
+    """Return the columns for this width; none before the first result. `zones` gives the zone of each HSM."""
     if not known.pairs:
         return ()
-    client = min(28, max(len("CLIENT"), *(len(ways.name) for ways in known.ways)) + 3)
-    hsms = list(enumerate(known.hsms, 1))
-    groups = [list(members) for _, members in groupby(hsms, key=lambda each: zones.get(each[1], ""))]
-    names = zone_names(filter(None, (zones.get(hsm) for _, hsm in hsms)))
-    room = (width - client - _PORT - _WHY - 4 - len(groups)) // len(hsms)
+    client = min(28, max(len("Client"), *(len(known.client_name(pair)) for pair in known.pairs)) + 2)
+    groups = [(zone, list(hsms)) for zone, hsms in groupby(known.hsms, key=lambda hsm: zones.get(hsm, ""))]
+    port = TableColumn(heading=("PORT",), text=_port, role=TextRole.MUTED, width=_PORT)
+    ports = (port,) if len({(pair.port, pair.family) for pair in known.pairs}) > 1 else ()
+    room = (width - client - _LINK - (_PORT + 2) * len(ports) - 4 - 2 * len(groups)) // len(known.hsms)
     pitch = next((pitch for pitch in _PITCHES if pitch <= room), 1)
     return (
         TableColumn(
-            heading=("CLIENT",), text=lambda ways: ways.name, draw=lambda ways: _client(known, ways), width=client
+            heading=("CLIENT",),
+            text=lambda ways: ways.name,
+            draw=lambda ways: (sign(known.mark(known.worst(ways))), (f" {ways.name}", TextRole.STRONG)),
+            width=client,
         ),
-        TableColumn(
-            heading=("PORT",),
-            text=_port,
-            role=TextRole.MUTED,
-            width=_PORT,
-            from_width=70,
-        ),
-        *(_zone(known, members, names.get(zones.get(members[0][1], ""), ""), chosen, pitch) for members in groups),
-        TableColumn(
-            heading=("WHY",),
-            text=lambda ways: _why(known, ways),
-            draw=lambda ways: ((_why(known, ways), role(known.mark(known.worst(ways)))),),
-            width=16,
-            grows=True,
-        ),
+        TableColumn(heading=("CONNECTS THROUGH",), text=_link, role=TextRole.MUTED, width=_LINK),
+        *ports,
+        *(_zone(known, zone, hsms, chosen, pitch) for zone, hsms in groups),
     )
 
 
-def _zone(
-    known: Reachability, members: Sequence[tuple[int, str]], zone: str, chosen: str, pitch: int
-) -> TableColumn[ClientPaths]:
+def _zone(known: Reachability, zone: str, hsms: Sequence[str], chosen: str, pitch: int) -> TableColumn[ClientPaths]:
     """Return the column for the HSMs of one zone."""
-    width = pitch * len(members)
-    title = f"az {zone}" if zone and len(zone) + 3 <= width else zone
+    width = pitch * len(hsms)
+    ids = "".join(f" {shortened(hsm, pitch - 2)}".ljust(pitch) for hsm in hsms)
+    title = f" AZ {zone[-2:]}" if width > 5 else zone[-min(2, width) :]
     return TableColumn(
-        heading=(f"{' ' * (pitch > 1)}{title}", *_heads(members, pitch)),
-        text=lambda _: "",  # filters search for clients and reasons
-        draw=lambda ways: _cells(known, ways, [hsm for _, hsm in members], known.shown_path(ways, chosen), pitch),
+        heading=(title, ids) if pitch >= _NAMED else (title,),
+        text=lambda ways: " ".join(_searched(known, ways.pairs[hsm]) for hsm in hsms if hsm in ways.pairs),
+        draw=lambda ways: tuple(span for hsm in hsms for span in _cell(known, ways.pairs.get(hsm), chosen, pitch)),
         width=width,
         sortable=False,
-        saved=lambda ways: {hsm: str(ways.pairs[hsm].verdict) for _, hsm in members if hsm in ways.pairs},
+        saved=lambda ways: {hsm: str(ways.pairs[hsm].verdict) for hsm in hsms if hsm in ways.pairs},
     )
 
 
-def _heads(members: Sequence[tuple[int, str]], pitch: int) -> Sequence[str]:
-    """Return the numbers of the HSMs, and their ids if there is room."""
-    if pitch < 3:
-        lead = " " * (pitch - 1)
-        tens = "".join(f"{lead}{number // 10 or ' '}" for number, _ in members)
-        ones = "".join(f"{lead}{number % 10}" for number, _ in members)
-        return tens, ones
-    numbers = "".join(f"{number:>2}".ljust(pitch) for number, _ in members)
-    if pitch < _NAMED:
-        return (numbers,)
-    return (
-        numbers,
-        "".join(f" {hsm if len(hsm) < pitch else '…' + hsm[2 - pitch :]}".ljust(pitch) for _, hsm in members),
-    )
+def _searched(known: Reachability, pair: PairResult) -> str:
+    return f"{known.word(pair)} {pair.primary.code if pair.primary else ''}"
 
 
-def _cells(known: Reachability, ways: ClientPaths, hsms: Sequence[str], drawn: PairResult, pitch: int) -> Spans:
-    """Draw the symbols of a client's paths to one zone; arrows mark the one shown below."""
-    return tuple(span for hsm in hsms for span in _cell(known, ways.pairs.get(hsm), drawn, pitch))
-
-
-def _cell(known: Reachability, pair: PairResult | None, drawn: PairResult, pitch: int) -> Spans:
-    mark, chosen = sign(known.mark(pair)) if pair else (" ", TextRole.PLAIN), pair is drawn
-    if pitch < 3:
-        return (("›" if chosen else " ") * (pitch - 1), TextRole.ACCENT), mark
-    left, right = ("‹", "›") if chosen else ("", "")
-    return (left.ljust(1), TextRole.ACCENT), mark, (right.ljust(pitch - 2), TextRole.ACCENT)
+def _cell(known: Reachability, pair: PairResult | None, chosen: str, pitch: int) -> Iterator[Span]:
+    """Draw the result of a path; an arrow marks the chosen HSM."""
+    if pair is None:
+        return fit_spans((), pitch)
+    mark = known.mark(pair)
+    arrow: Span = ("›" if pair.hsm == chosen else " ") * (pitch > 1), TextRole.ACCENT
+    word: Span = f" {known.word(pair)}" * (pitch >= _NAMED), TextRole.MUTED if mark.tone is Tone.GOOD else role(mark)
+    return fit_spans((arrow, sign(mark), word), pitch)
 
 
 def _port(ways: ClientPaths) -> str:
     return f"{ways.port} IPv{ways.family}"
 
 
-def _client(known: Reachability, ways: ClientPaths) -> Spans:
-    return sign(known.mark(known.worst(ways))), (f" {ways.name}", TextRole.STRONG)
+def _link(ways: ClientPaths) -> str:
+    return next((pair.link for pair in ways.pairs.values() if pair.link), "")
 
 
-def _why(known: Reachability, ways: ClientPaths) -> str:
-    """Return how many HSMs have a problem, and the main reason; empty if there is none."""
-    worst, amiss = known.worst(ways), known.problem_count(ways)
-    reason = worst.primary.code.value if worst.primary else "the probe disagrees"
-    return f"{amiss} of {len(ways.pairs)}: {reason}" if amiss else ""
-
-
-_INDENT = 7
-_SHORT = 15
-"""Width of an id at a hop without a problem: `tgw-000…d583c34`, as on the command line."""
-_WHOLE = 100
-_DECIDING = (NetSeverity.BLOCK, NetSeverity.UNKNOWN, NetSeverity.DEGRADED)
-
-
-def client_path_lines(known: Reachability, ways: ClientPaths, chosen: PairResult, room: Size) -> list[Spans]:
-    """Show the chosen path, then the client's other paths, worst first. Paths with the same cause are combined.
-
-    They are drawn if there is room, else only named.
-    """
-    kinds: dict[object, list[PairResult]] = {_likeness(known, chosen): [chosen]}
-    rest = (pair for pair in ways.pairs.values() if pair is not chosen)
-    for pair in sorted(rest, key=lambda pair: rank(known.mark(pair))):
-        kinds.setdefault(_likeness(known, pair), []).append(pair)
-    (_, *same), *other = kinds.values()
-    lines = [*path_lines(known, chosen, room.width), *_named("also", same, room.width)]
-    if len(lines) > room.height:
-        lines = [*path_lines(known, chosen, room.width, folded=True), *_named("also", same, room.width)]
-    short = [list(_in_short(known, pairs, room.width)) for pairs in other]
-    spare = room.height - len(lines) - 1 - sum(map(len, short))
-    named: list[Spans] = []
-    for pairs, words in zip(other, short, strict=True):
-        whole = [(), *path_lines(known, pairs[0], room.width), *_named("also", pairs[1:], room.width)]
-        if len(whole) - len(words) <= spare and not named:
-            spare -= len(whole) - len(words)
-            lines += whole
-        else:
-            named += words
-    lines += [(), *named] if named else []
-    return lines
-
-
-def path_lines(
-    known: Reachability, pair: PairResult, width: int, *, whole: bool = False, folded: bool = False
-) -> Iterator[Spans]:
-    """Show a path: probe result, both directions, and all findings, the decisive ones first.
-
-    Ids without a problem are shortened unless `whole`. `folded` shows only the number of hops in a direction without a
-    problem.
-    """
-    name, length = known.client_name(pair), _WHOLE if whole else _SHORT
-    verdict = REACHES[pair.verdict]
-    title = f" {name} → {pair.hsm}   tcp/{pair.port}  IPv{pair.family}"
-    word = f" {pair.verdict.upper()} "
-    gap = " " * max(2, width - cell_len(title) - cell_len(word) - 2)
-    yield (title, TextRole.STRONG), (gap, TextRole.PLAIN), sign(verdict), (word, role(verdict))
-    yield from _probed(known, pair, width)
-    for word, path in (("there", pair.forward), ("back", pair.reply)):
-        sound = all(hop.verdict is NetVerdict.REACHABLE for hop in path.hops)
-        yield from _ends(word, path, name) if folded and sound else _path(word, path, name, length, width)
-    deciding = [finding for finding in pair.findings if finding.severity in _DECIDING]
-    for finding in (*deciding, *(finding for finding in pair.findings if finding not in deciding)):
-        yield from _finding(finding, width)
-
-
-def fix_command(pair: PairResult) -> str:
-    """Return the command that fixes the main problem."""
-    return pair.primary.fix if pair.primary else ""
-
-
-def _likeness(known: Reachability, pair: PairResult) -> object:
-    """Return a value that is equal for paths with the same cause and fix."""
-    deciding = tuple((found.code, found.fix) for found in pair.findings if found.severity in _DECIDING)
-    return pair.verdict, known.mark(pair), deciding
-
-
-def _in_short(known: Reachability, pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
-    """Show paths with the same cause in a few lines."""
-    first, mark = pairs[0], known.mark(pairs[0])
-    code = f" {first.primary.code.value}" if first.primary else ""
-    head = f" {first.verdict.upper()}{code} "
-    names = ", ".join(pair.hsm for pair in pairs)
-    lines = wrap(names, max(20, width - len(head) - 4), break_on_hyphens=False)
-    yield (" ", TextRole.PLAIN), sign(mark), (head, role(mark)), (f" {lines[0]}", TextRole.PLAIN)
-    yield from (((" " * (len(head) + 3), TextRole.PLAIN), (line, TextRole.PLAIN)) for line in lines[1:])
-
-
-def _named(word: str, pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
-    """List the HSMs of these paths after a word."""
-    lines = wrap(", ".join(pair.hsm for pair in pairs), max(20, width - _INDENT - 1), break_on_hyphens=False)
-    for index, line in enumerate(lines):
-        yield (f" {word if index == 0 else '':<{_INDENT - 1}}", TextRole.MUTED), (line, TextRole.PLAIN)
-
-
-def _probed(known: Reachability, pair: PairResult, width: int) -> Iterator[Spans]:
-    """Show the probe's result and what follows from it."""
-    answer, both = known.answer(pair), known.together(pair)
-    if answer is None:
-        return
-    if isinstance(answer, HsmctlError) or both is None:
-        mark, words = Mark.UNREADABLE, str(answer)
-    else:
-        took = f", {answer.p50 * 1000:.1f} ms" if answer.p50 else ""
-        met = answer.answer.replace("_", " ").replace("tls", "TLS")
-        mark, words = known.mark(pair), f"{met}{took}: {both.sentence}"
-    first, *more = wrap(words, max(20, width - _INDENT - 3), break_on_hyphens=False)
-    yield (f" {'probe':<{_INDENT - 1}}", TextRole.MUTED), sign(mark), (f" {first}", TextRole.PLAIN)
-    yield from (((f"{' ' * _INDENT}  {line}", TextRole.PLAIN),) for line in more)
-
-
-def _ends(word: str, path: NetPath, client: str) -> Iterator[Spans]:
-    """Show a direction without a problem: both ends and the number of hops between them."""
-    first, *between, last = path.hops
-    amid = (sign(Mark.REPORTED), (f" {counted(len(between), 'hop')} OK", TextRole.MUTED), (" ─ ", TextRole.MUTED))
-    lead = (f" {word:<{_INDENT - 1}}", TextRole.MUTED)
-    yield lead, *_hop(first, client, _SHORT, last=False), *amid, *_hop(last, client, _SHORT, last=True)
-
-
-def _path(word: str, path: NetPath, client: str, length: int, width: int) -> Iterator[Spans]:
-    """Show one direction, wrapped; ids have at most `length` characters."""
-    line: list[Span] = [(f" {word:<{_INDENT - 1}}", TextRole.MUTED)]
-    used = _INDENT
-    for index, hop in enumerate(path.hops):
-        spans = _hop(hop, client, length, last=index == len(path.hops) - 1)
-        size = sum(cell_len(text) for text, _ in spans)
-        if used + size > width and used > _INDENT:
-            yield tuple(line)
-            line, used = [(" " * _INDENT, TextRole.PLAIN)], _INDENT
-        line += spans
-        used += size
-    yield tuple(line)
-
-
-def _hop(hop: Hop, client: str, length: int, *, last: bool) -> Sequence[Span]:
-    """Show a hop: the client by name, and whole ids if there is a problem."""
-    broken = hop.verdict is not NetVerdict.REACHABLE
-    room = _WHOLE if broken else length
-    name = client if hop.kind is HopKind.CLIENT else shortened(hop.id, room)
-    leads = f" →{shortened(hop.leads_to, room)}" if hop.leads_to else ""
-    codes = " ".join(("", *(code.value for code in hop.codes))) if broken else ""
-    mark = REACHES[hop.verdict]
-    return (
-        sign(mark),
-        (f" {name}{leads}{codes}", role(mark) if broken else TextRole.PLAIN),
-        (_gap(last=last), TextRole.MUTED),
-    )
-
-
-def _gap(*, last: bool) -> str:
-    return "" if last else " ─ "
-
-
-def _finding(finding: NetFinding, width: int) -> Iterator[Spans]:
-    cause = f" (this is why {finding.cause_of.value})" if finding.cause_of else ""
-    ranges = f" for {', '.join(finding.ranges)}" if finding.ranges else ""
-    head = f"{finding.code.value}{cause}{ranges}: "
-    first, *more = wrap(head + finding.sentence, max(20, width - 4), break_on_hyphens=False)
-    deciding = finding.severity in _DECIDING
-    yield (
-        (" ", TextRole.PLAIN),
-        (first[: len(head)], TextRole.STRONG if deciding else TextRole.MUTED),
-        (first[len(head) :], TextRole.PLAIN),
-    )
-    yield from (((f"   {line}", TextRole.PLAIN),) for line in more)
-    if deciding:
-        for index, line in enumerate(wrap(finding.fix, max(20, width - 8), break_on_hyphens=False)):
-            yield (" fix   " if index == 0 else " " * 7, TextRole.MUTED), (line, TextRole.ACCENT)
+def target_lines(known: Reachability, ways: ClientPaths, cluster: Cluster, room: Size) -> Iterator[Spans]:
+    """Show the client's path to each HSM with its address and its connection test, worst first."""
+    hsms = {hsm.hsm_id: hsm for hsm in cluster.hsms}
+    pairs = sorted((pair for pair in ways.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(known.mark(pair)))
+    shown = pairs if len(pairs) < room.height else pairs[: max(0, room.height - 2)]
+    addresses = {name: (hsm.address6 if ways.family == 6 else hsm.address) or "" for name, hsm in hsms.items()}
+    named, wide = max(map(len, hsms), default=0), max(7, *map(len, addresses.values()), 0)
+    yield ((f" {'HSM':<{named + 2}}  AZ  {'Address':<{wide}}  Test", TextRole.MUTED),)
+    for pair in shown:
+        where = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{wide}}  ", TextRole.MUTED
+        test = probe_words(known, pair), TextRole.PLAIN if known.answer(pair) else TextRole.MUTED
+        yield SPACE, sign(known.mark(pair)), (f" {pair.hsm:<{named}}", TextRole.PLAIN), where, test
+    if rest := pairs[len(shown) :]:
+        yield SPACE, sign(known.mark(rest[0])), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
 
 
 PROBE_SECONDS = 20.0
 """Time limit for the client hosts to try all HSMs."""
 
-_ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} reading the network configuration from AWS", TextRole.ACCENT),),)
 _NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
 _NOBODY: tuple[Spans, ...] = (
     (("This context has no clients.", TextRole.STRONG),),
@@ -329,15 +148,6 @@ class NetScreen(ClusterBaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, NEXT_HSM, PROBE, CLIENT)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (
-        NEXT_HSM,
-        PROBE,
-        FIX._replace(label="copy fix"),
-        DESCRIBE,
-        FILTER,
-        LINE,
-        HELP,
-    )
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._asked: tuple[str, ...] = ()
@@ -349,10 +159,13 @@ class NetScreen(ClusterBaseScreen):
         self._error: HsmctlError | None = None
         self._hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
-        self.matrix: Table[ClientPaths] = Table(
-            (), lambda ways: (ways.client, ways.port, ways.family), id="net", empty=_ASKING
-        )
+        self.matrix: Table[ClientPaths] = Table((), lambda ways: (ways.client, ways.port, ways.family), id="net")
+        self._verdict: tuple[Mark, str, str] | None = None
         super().__init__(session, cluster, self.matrix)
+        self._path, self._targets, self.detail = TintedDetail(), Detail(), TintedDetail(id="detail")
+        self._path_panel = Panel("Path", self._path, note="from the AWS configuration", id="path")
+        self._cause_panel = Panel("Notes", self.detail, id="cause")
+        self._targets_panel = Panel("HSMs", self._targets, id="targets")
 
     @property
     def data_time(self) -> datetime | None:
@@ -370,18 +183,36 @@ class NetScreen(ClusterBaseScreen):
         """The id of the HSM."""
         return self.pair.hsm if self.pair else None
 
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        fix = (FIX._replace(label="copy fix"),) if any(pair.primary for pair in self._known.pairs) else ()
+        more = (DESCRIBE,) if self.has_class("-narrow") else (SHELL, DESCRIBE)
+        return (*fix, PROBE._replace(label="test"), NEXT_HSM, *more) if self._known.pairs else (CLIENT,)
+
+    def body(self) -> ComposeResult:
+        """The verdict, clients by HSMs, one path, and its cause and fix beside the client's other paths."""
+        self.list_panel.entitle("Clients and HSMs")
+        yield from (self.verdict, self.list_panel, self._path_panel)
+        yield Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
+
+    def list_note(self, shown: int, total: int) -> str:
+        """Count the rows only if they are filtered, or too many to be seen at once."""
+        return super().list_note(shown, total) if shown < total or total > 2 else ""
+
     def on_mount(self) -> None:
         """Read the network."""
         super().on_mount()
-        self.verdict.draw(lambda _: [((" ", TextRole.PLAIN), *self._sum())])
+        self.verdict.draw(self._verdict_lines)
         self.read()
 
     def describe(self, width: int) -> Description | None:
-        """The whole path, or the error."""
-        if self.pair is None:
+        """The whole path with its cause and fix, or the error."""
+        pair, room = self.pair, Size(width, 100)
+        if pair is None:
             return error_details(self._error) if self._error else None
-        title = f"{self._known.client_name(self.pair)} → {self.pair.hsm}"
-        return title, list(path_lines(self._known, self.pair, width, whole=True))
+        title = f"Path {self._known.client_name(pair)} → {pair.hsm}"
+        return title, [*path_lines(self._known, pair, room), (), *self._detail(room)]
 
     def action_refresh(self) -> None:
         """Read the network again."""
@@ -400,12 +231,12 @@ class NetScreen(ClusterBaseScreen):
 
     async def action_fix(self) -> None:
         """Copy the command that fixes the path. It is never run automatically."""
-        command = fix_command(self.pair) if self.pair else ""
+        command = self.pair.primary.fix if self.pair and self.pair.primary else ""
         if command:
             self.app.copy_to_clipboard(command)
-            self.notify(f"copied {command}", markup=False)
+            self.notify(f"Copied: {command}", markup=False)
         else:
-            self.warn("no problem is known here")
+            self.notify("Nothing to fix on this path")
 
     def action_client(self, word: str = "") -> None:
         """Add a client."""
@@ -449,7 +280,7 @@ class NetScreen(ClusterBaseScreen):
         targets = probe_targets(cluster, (2223,))
         self._known = replace(self._known, answers={})
         self._probed_in, self._probed_at = self.session.epoch, connection.clock.now()
-        self._tell("probing")
+        self._tell("testing")
         try:
             until = connection.clock.monotonic() + PROBE_SECONDS
             async for batch in stream(lambda: connection.use(NetProbes).probe(clients, targets, deadline=until)):
@@ -469,29 +300,48 @@ class NetScreen(ClusterBaseScreen):
 
     def _tell(self, busy: str) -> None:
         self._busy = busy
-        self.verdict.refresh()
+        self.verdict.update()
         self.update_header()
 
     def _fill(self) -> None:
+        """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
+        known, size = self._known, self.app.size
         zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
-        self.matrix.show(self._known.ways, client_columns(self._known, zones, self._hsm, self.size.width))
-        self.verdict.refresh()
-        self.detail.draw(self._detail)
+        self._verdict = known.verdict(zones) if known.pairs else None
+        self.matrix.show(known.ways, client_columns(known, zones, self._hsm, size.width - 2))
+        self.set_class(not known.pairs, "-empty")
+        self.set_class(all(known.mark(pair).tone is Tone.GOOD for pair in known.pairs), "-quiet")
+        hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in known.pairs), default=0)
+        most = size.height // 2 - 2 if self.has_class("-quiet") or self.has_class("-tall") else size.height // 4 - 1
+        self._path_panel.styles.height = min(hops + 3, most)
+        self.verdict.update()
+        self.update_header()
 
-    def _sum(self) -> Spans:
-        pending: Spans = (sign(Mark.PENDING), (f" {self._busy}  ", TextRole.ACCENT)) if self._busy else ()
-        if not self._known.pairs:
-            return pending
+    def _verdict_lines(self, room: Size) -> list[Spans]:
+        known, now = self._known, self.session.connection.clock.now()
         if self._error:
-            return *pending, sign(Mark.UNREADABLE), (f" refresh failed: {self._error}", TextRole.BAD)
-        mark, words = self._known.summary()
-        words += f", {age(self.session.connection.clock.now(), self._probed_at)} ago" if self._known.answers else ""
-        return *pending, sign(mark), (f" {words}", role(mark))
+            return verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read the network: {self._error}", room.width)
+        if self._verdict is None:
+            if self._at is None:
+                return verdict_lines(Mark.PENDING, "checking", "Reading the network configuration", room.width)
+            return verdict_lines(Mark.UNPROVEN, "not checked", "There is no path to check", room.width)
+        note = " and ".join(sorted({f"TCP {pair.port} · IPv{pair.family}" for pair in known.pairs}))
+        summary = wrap_spans((SPACE, (known.summary(age(now, self._probed_at)), TextRole.MUTED)), room.width)
+        return [*verdict_lines(*self._verdict, room.width, f"{self._busy}…" if self._busy else note), *summary]
+
+    @on(Table.Moved)
+    def _show_path(self) -> None:
+        known, ways, pair = self._known, self.matrix.current, self.pair
+        self._path_panel.entitle(f"Path {ways.name} → {pair.hsm}" if ways and pair else "Path")
+        self._path.draw(lambda room: path_lines(known, pair, room) if pair else ())
+        self._targets_panel.entitle(f"From {ways.name}" if ways else "HSMs")
+        self._targets.draw(lambda room: target_lines(known, ways, self.cluster, room) if ways else ())
+        self._cause_panel.entitle("Cause and fix" if pair and pair.primary else "Notes")
+        self._cause_panel.note(pair.primary.code if pair and pair.primary else "")
 
     def _detail(self, room: Size) -> list[Spans]:
-        """The path to the chosen HSM, then the client's other paths."""
-        ways = self.matrix.current
-        return client_path_lines(self._known, ways, self.pair, room) if ways and self.pair else []
+        ways, pair = self.matrix.current, self.pair
+        return cause_lines(self._known, ways, pair, room) if ways and pair else []
 
 
 def _verdicts(known: Reachability) -> Iterator[tuple[str, str, str]]:

@@ -9,8 +9,8 @@ from typing import Any
 from hsmctl.screens.state.command import UiCommand
 
 _SCREENS = {
-    "cluster": "cluster.ClusterScreen",
     "sync": "sync.SyncScreen",
+    "cluster": "cluster.ClusterScreen",
     "key": "key.KeyScreen",
     "net": "net.NetScreen",
     "user": "user.UserScreen",
@@ -32,12 +32,11 @@ _SCREENS = {
     "fleet": "fleet.FleetScreen",
 }
 """Module and class. A command that several screens have leads to the first of them."""
-_COVERAGE = "sync_coverage.CoverageScreen"
 
 
-def screen_class(noun: str, *, by_coverage: bool = False) -> Any:  # noqa: ANN401 - naming the base would be an import circle
-    """Return the class of a screen. `by_coverage` means that HSMs cannot be asked one by one."""
-    module, name = (_COVERAGE if noun == "sync" and by_coverage else _SCREENS[noun]).split(".")
+def screen_class(noun: str) -> Any:  # noqa: ANN401 - naming the base would be an import circle
+    """Return the class of a screen."""
+    module, name = _SCREENS[noun].split(".")
     return getattr(import_module(f"{__package__}.{module}"), name)
 
 

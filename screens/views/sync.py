@@ -1,356 +1,86 @@
-"""The sync matrix of a cluster, and what each replica holds of the selected key.
+"""The Sync tab: whether anything is missing on an HSM, the evidence for it, and the next steps.
 
-Replicas are numbered in the order of the check and grouped by zone. Keys that agree are combined into one row, which
-still shows unreadable replicas.
+It lists what a real cluster reports. Where HSMs or tokens were read one by one, the list is the key matrix.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
-from functools import lru_cache, partial
-from itertools import groupby
+from functools import partial
+from itertools import islice
 from pathlib import Path
-from textwrap import wrap
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.check_summary import AgreeingKeys, CheckSummary
-from hsmctl.screens.state.cluster_problems import replica_mark
+from hsmctl.screens.state.check_summary import AgreeingKeys
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, HELP, HOLD, KEY, LINE, RELEASE
+from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.short_names import cluster_name, zone_names
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.base_screen import Description
-from hsmctl.screens.views.check_verdict import key_count, replica_tiles, result_lines
+from hsmctl.screens.views.check_verdict import check_scope, check_verdict
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, is_problem, rank, role, sign
+from hsmctl.screens.views.fix import fix_of
+from hsmctl.screens.views.sync_coverage import FINDING_MARKS, Compared
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.detail import Detail, note_lines
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.legend import with_legend
+from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.tiles import tile_lines
+from hsmctl.screens.widgets.tinted import TintedDetail
+from textual import on
+from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import CELLS, Mark
-from hsmctl.base.text_format import age, counted, shortened
-from hsmctl.state.rules.past_check import Cell
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, counted
+from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, NextStep, StepAction
 from hsmctl.sync.rules.compared_key import ComparedKey
-from hsmctl.sync.rules.comparison import Report
-from hsmctl.sync.rules.history import sparks, summary
-from hsmctl.token.rules.key import Key
-from hsmctl.token.rules.replica import Replica
+from hsmctl.sync.rules.comparison_findings import comparison_findings
+from hsmctl.sync.rules.key_findings import release_step
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
-
+    from hsmctl.cluster.rules.audit_log import AuditEntry
     from hsmctl.connection import Connection
+    from hsmctl.sync.rules.cluster_verdict import CoverageReport, HsmCounts
+    from hsmctl.sync.rules.comparison import Report
     from hsmctl.sync.support_evidence import EvidenceFile
 
-_NAMED = 28
-"""Width of the columns beside a replica's name and its chart."""
-_LEAST = 8
-"""Smallest number of checks shown for each replica."""
-_CHECKS = "CHECKS"
-
-
-def history_lines(check: SyncCheck, now: datetime) -> Sequence[Spans]:
-    """Return how many checks were OK and since when they fail; nothing after a single check."""
-    if len(check.past) < 2:
-        return ()
-    found, first = summary(check.past), check.past[0].at
-    said = f"OK in {found.well} of {counted(found.checks, 'check')} since {first:%H:%M} UTC"
-    if found.open_since is not None:
-        return (((f"   {said} · ", TextRole.MUTED), (f"failing for {age(now, found.open_since)}", TextRole.WARN)),)
-    healed = f" · last problem: at most {age(now, now - found.healed[-1])}" if found.healed else ""
-    return (((f"   {said}{healed}", TextRole.MUTED),),)
-
-
-def replica_lines(check: SyncCheck, room: Size) -> Sequence[Spans]:
-    """Show each replica with its earlier results and problems; tiles if there are too many."""
-    found = {each.replica: each.marks for each in sparks(check.past)} if len(check.past) > 1 else {}
-    if not found or len(check.replicas) + 1 > room.height:
-        return tile_lines(replica_tiles(check), room)
-    names = zone_names(replica.group for replica in check.replicas)
-    width = max(len(replica.name) for replica in check.replicas)
-    reasons = check.judgement.reasons if check.judgement else {}
-    left = room.width - _NAMED - width
-    columns = max(_LEAST, left - max(map(len, reasons.values())) - 2 if reasons else left)
-    past = min(columns, max(len(_CHECKS), *map(len, found.values())))
-    lines: list[Spans] = [((f"    {'REPLICA':<{width}}    ZONE        KEYS  {_CHECKS}", TextRole.MUTED),)]
-    for number, replica in enumerate(check.replicas, 1):
-        mark, marks = replica_mark(replica.name, check), found.get(replica.name, "")[-columns:]
-        well = marks.strip("▁ ") == ""
-        lines.append(
-            (
-                (f" {number:02} ", TextRole.MUTED),
-                sign(mark),
-                (f" {replica.name:<{width}}", role(mark) if rank(mark) <= rank(Mark.PENDING) else TextRole.PLAIN),
-                (f"  {names[replica.group]:<4}", TextRole.MUTED),
-                (f"  {key_count(check, replica.name):>10}  ", TextRole.PLAIN),
-                (f"{marks:<{past}}", TextRole.MUTED if well else TextRole.WARN),
-                (f"  {reasons.get(replica.name, '')}", TextRole.PLAIN),
-            )
-        )
-    return lines
-
-
-_SAFE = "Do not delete any copy. Wait 15 min, then press c. Still different? Press e and open an AWS Support case."
-
-_FEW = 4
-"""Largest number of replicas shown by name; of more, only the numbers are shown."""
-_WORD = 11
-_TIE = "\N{NO-BREAK SPACE}"
-"""Stands between a replica's number and name, so that a line break does not separate them."""
-
-Held = tuple[Key, ...]
-
-
-def key_title(row: ComparedKey) -> str:
-    """Return name, class, type and id of a key in one line."""
-    identity = row.identity
-    return f"{identity}  {identity.object_class} {row.algorithm}  id {identity.key_id.hex() or 'none'}"
-
-
-def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: bool = False) -> list[Spans]:
-    """Show a line for each group of replicas that hold the same, worst first, then what is safe to do.
-
-    `whole` names all replicas of large groups.
-    """
-    judgement = check.judgement
-    if judgement is None:
-        return []
-    held = _held(row, judgement)
-    usual = frozenset.intersection(*(key.attributes for keys in held for key in keys))
-    numbers = {replica.name: number for number, replica in enumerate(check.replicas, 1)}
-    seen = [
-        (cell, held[index], numbers[reading.replica.name])
-        for index, (cell, reading) in enumerate(zip(row.cells, judgement.report.readings, strict=True))
-    ]
-    groups = [
-        (cell, _print(keys, usual), [number for *_, number in members])
-        for (cell, keys), members in groupby(sorted(seen, key=_order), key=lambda one: one[:2])
-    ]
-    margin = max(len(shown) for _, shown, _ in groups) + 2
-    lines = [
-        line
-        for cell, shown, group in groups
-        for line in _lines(cell, shown.ljust(margin), _who(group, check, whole=whole), width)
-    ]
-    return lines if row.agrees else [*lines, (), *note_lines(("▸", TextRole.ACCENT), _SAFE, width)]
-
-
-def _who(group: Sequence[int], check: SyncCheck, *, whole: bool) -> str:
-    return _named(group, check) if whole or len(group) <= _FEW else _numbered(group)
-
-
-def _named(group: Sequence[int], check: SyncCheck) -> str:
-    """Return the numbers and names of the replicas."""
-    return ", ".join(f"{number:02}{_TIE}{check.replicas[number - 1].name}" for number in group)
-
-
-def _numbered(group: Sequence[int]) -> str:
-    """Return the count of the replicas, and their numbers as ranges."""
-    runs: list[list[int]] = []
-    for number in group:
-        if runs and number == runs[-1][-1] + 1:
-            runs[-1].append(number)
-        else:
-            runs.append([number])
-    ranges = (f"{run[0]:02}" if len(run) == 1 else f"{run[0]:02}–{run[-1]:02}" for run in runs)
-    return f"{len(group)} replicas: {', '.join(ranges)}"
-
-
-def _held(row: ComparedKey, judgement: CheckSummary) -> Sequence[Held]:
-    """Return what each replica holds. If all agree, the report keeps nothing, so the first listing is used for all."""
-    if row.holdings:
-        return row.holdings
-    keys = judgement.listed.get(row.identity, ())
-    return [() if cell is Cell.UNREADABLE else keys for cell in row.cells]
-
-
-def _order(seen: tuple[Cell, Held, int]) -> tuple[int, str, int]:
-    cell, held, number = seen
-    return rank(CELLS[cell]), repr(held), number
-
-
-def _lines(cell: Cell, shown: str, replicas: str, width: int) -> Iterable[Spans]:
-    """Show symbol, word, fingerprint and replicas."""
-    mark = CELLS[cell]
-    word = f" {cell:<{_WORD}}"
-    room = max(20, width - 3 - len(word) - len(shown))
-    first, *more = (line.replace(_TIE, " ") for line in wrap(replicas, room, break_on_hyphens=False) or [""])
-    yield (" ", TextRole.PLAIN), sign(mark), (word, role(mark)), (shown, TextRole.MUTED), (first, TextRole.PLAIN)
-    margin = " " * (2 + len(word) + len(shown))
-    yield from (((margin + line, TextRole.PLAIN),) for line in more)
-
-
-def _print(held: Held, usual: frozenset[str]) -> str:
-    """Return the fingerprint, its source, and attributes that not every replica has."""
-    if not held:
-        return ""
-    prints = "+".join(key.material.digest[:8].hex() if key.material else "–" for key in held)
-    origins = "+".join(dict.fromkeys(key.material.kind if key.material else "no fingerprint" for key in held))
-    odd = sorted({name for key in held for name in key.attributes} - usual)
-    return " ".join((prints, origins, *(f"+{name}" for name in odd)))
-
-
-_FIXED = 20 + 12 + 6 + 4
-"""Least width of the columns before the replicas."""
-_PITCHES = (13, 9, 3)
-"""Widths of a replica's column, from wide to narrow; else 1."""
-_NAME_FROM_WIDTH = 9
-"""From this width on, the heading shows the replica's name."""
-
-
-Line = ComparedKey | AgreeingKeys
-"""One key, or a group of keys that agree."""
-
-_AGREE = {
-    Cell.UNPROVEN: "present, unproven",
-    Cell.REPORTED: "agree, unproven",
-    Cell.PROVED: "agree, proved",
-    Cell.UNREADABLE: "not readable",
-}
-"""Text for keys that agree, by how well they are known."""
-_ABSENT = (Cell.MISSING, Cell.UNREADABLE, None)
-"""Results that do not count as a copy; None means no answer yet."""
-
-
-def matrix_rows(check: SyncCheck, *, unfolded: bool) -> Sequence[Line]:
-    """Return the rows, worst first. Keys that agree are combined unless `unfolded`."""
-    judgement = check.judgement
-    if judgement is None:
-        return ()
-    return judgement.report.rows if unfolded else (*judgement.different, *judgement.agreements)
-
-
-def row_identity(line: Line) -> Hashable:
-    """Identify a row in the next check."""
-    return line.identity if isinstance(line, ComparedKey) else line.worst
-
-
-def matrix_columns(check: SyncCheck, width: int) -> tuple[TableColumn[Line], ...]:
-    """Return the columns for this width."""
-    groups = _groups(check.replicas)
-    pitch = _pitch(len(check.replicas), len(groups), width)
-    names = zone_names(replica.group for replica in check.replicas)
-    indexes = _indexes(check)
-    return (
-        TableColumn(heading=("KEY",), text=_name, draw=_key, width=20, grows=True),
-        TableColumn(heading=("TYPE",), text=_type, role=TextRole.MUTED, width=12),
-        TableColumn(heading=("STATE",), text=_state, role=TextRole.MUTED, width=11, from_width=110),
-        TableColumn(heading=("COPIES",), text=lambda line: _copies(line, indexes), width=6, align_right=True),
-        *(_replica_column(members, indexes, names[members[0][1].group], pitch) for members in groups),
-    )
-
-
-def _groups(replicas: Sequence[Replica]) -> list[list[tuple[int, Replica]]]:
-    """Return the numbered replicas of each zone."""
-    numbered = enumerate(replicas)
-    return [list(members) for _, members in groupby(numbered, key=lambda numbered: numbered[1].group)]
-
-
-def _indexes(check: SyncCheck) -> tuple[int | None, ...]:
-    """Return each replica's position in the report, or None if it has not answered."""
-    names = [reading.replica.name for reading in check.report.readings] if check.report else []
-    return tuple(names.index(replica.name) if replica.name in names else None for replica in check.replicas)
-
-
-def _pitch(replicas: int, groups: int, width: int) -> int:
-    room = (width - _FIXED - groups - 12 * (width >= 110)) // max(1, replicas)
-    return next((pitch for pitch in _PITCHES if pitch <= room), 1)
-
-
-def _replica_column(
-    members: Sequence[tuple[int, Replica]], indexes: Sequence[int | None], zone: str, pitch: int
-) -> TableColumn[Line]:
-    """Return the column for the replicas of one zone."""
-    mine = tuple(indexes[number] for number, _ in members)
-    numbers = [f"{number + 1:02}" for number, _ in members]
-    if pitch >= _NAME_FROM_WIDTH:
-        below = tuple(
-            "".join(text.ljust(pitch) for text in texts)
-            for texts in (numbers, [shortened(replica.name, pitch - 1) for _, replica in members])
-        )
-    elif pitch > 1:
-        below = ("".join(number.ljust(pitch) for number in numbers),)
-    else:
-        below = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
-    width = pitch * len(members)
-    title = f"az {zone}" if len(zone) + 3 <= width and len(zone) <= 2 else zone
-    return TableColumn(
-        heading=(title, *below),
-        text=lambda _: "",
-        draw=lambda line: _drawn(_cells(line, mine), pitch),
-        width=width,
-        sortable=False,
-        saved=lambda line: {
-            replica.name: str(cell or "asked") for (_, replica), cell in zip(members, _cells(line, mine), strict=True)
-        },
-    )
-
-
-def _cells(line: Line, indexes: tuple[int | None, ...]) -> tuple[Cell | None, ...]:
-    cells = line.cells
-    return tuple(None if index is None else cells[index] for index in indexes)
-
-
-@lru_cache(maxsize=4096)
-def _drawn(cells: tuple[Cell | None, ...], pitch: int) -> Spans:
-    """Draw the symbols; without space between them, equal neighbours are drawn together."""
-    marks = [Mark.PENDING if cell is None else CELLS[cell] for cell in cells]
-    if pitch == 1:
-        return tuple((mark.glyph * len(list(run)), role(mark)) for mark, run in groupby(marks))
-    return tuple(span for mark in marks for span in (sign(mark), (" " * (pitch - 1), TextRole.PLAIN)))
-
-
-def _name(line: Line) -> str:
-    return str(line.identity) if isinstance(line, ComparedKey) else f"{counted(line.count, 'key')} {_AGREE[line.worst]}"
-
-
-def _key(line: Line) -> Spans:
-    mark = CELLS[line.worst]
-    return sign(mark), (f" {_name(line)}", TextRole.STRONG if is_problem(mark) else TextRole.PLAIN)
-
-
-def _type(line: Line) -> str:
-    return line.algorithm if isinstance(line, ComparedKey) else ""
-
-
-def _state(line: Line) -> str:
-    return str(line.worst)
-
-
-def _copies(line: Line, indexes: tuple[int | None, ...]) -> str:
-    """Return the number of copies and of replicas."""
-    return f"{_count_copies(_cells(line, indexes))}/{len(indexes)}"
-
-
-@lru_cache(maxsize=4096)
-def _count_copies(cells: tuple[Cell | None, ...]) -> int:
-    """Count the copies; unreadable replicas do not count."""
-    return sum(cell not in _ABSENT for cell in cells)
-
-
-_OWN = (CHECK, ALL_KEYS, HOLD, RELEASE, EVIDENCE)
+Row = Compared | sync_matrix.Line
+_AGAIN = NextStep(StepAction.CHECK, "Check again", "A passed check clears the problem.", "hsmctl sync check")
+_KEEP = "Do not delete any copy of the key, and do not recreate it."
+_NAMES = 600
+"""More names than fit into the largest panel."""
 
 
 class SyncScreen(ClusterBaseScreen):
-    """The sync matrix."""
+    """The last check of a cluster."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (ALL_KEYS, CHECK, EVIDENCE, KEY, FILTER, LINE, HELP)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, CHECK, ALL_KEYS, HOLD, RELEASE, EVIDENCE)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._unfolded = False
-        self._searching = False
-        self._shown: SyncCheck | None = None
-        self.matrix: Table[Line] = Table((), row_identity, id="matrix")
-        super().__init__(session, cluster, self.matrix)
+        self._unfolded = self._searching = False
+        self._shown: tuple[object, ...] = ()
+        """What the rows were made from."""
+        self._counts: Sequence[HsmCounts] = ()
+        self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
+        self._hsms, self._steps, self._past = Detail(), TintedDetail(), Detail()
+        self._hsms_panel = Panel("Per HSM", self._hsms, id="counts")
+        self._steps_panel = Panel("Next steps", self._steps, id="steps")
+        self._top = Area(id="compared", classes="row")
+        self.rows: Table[Any] = Table((), _identity, id="matrix")
+        super().__init__(session, cluster, self.rows)
+        self.detail = TintedDetail(id="detail")
+        self._evidence_panel = Panel("Evidence", self.detail, id="evidence")
 
     @property
     def check(self) -> SyncCheck:
@@ -364,17 +94,75 @@ class SyncScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The label of the selected key."""
-        line = self.matrix.current
-        return None if line is None or isinstance(line, AgreeingKeys) else str(line.identity)
+        """The name of the selected key or finding."""
+        row: Row | None = self.rows.current
+        if isinstance(row, Compared):
+            return row.finding.name if row.finding else row.name if row.reference else None
+        return str(row.identity) if isinstance(row, ComparedKey) else None
+
+    @property
+    def problem(self) -> Problem | None:
+        """The selected finding or the worst one, with the first step that is not done."""
+        finding, steps = self._next_steps()
+        command = next((each.command for each in steps if each.command and not each.done), "")
+        if not command:
+            return None
+        return Problem(mark=Mark.ATTENTION, brief="", text="", noun=self.noun, fix=command, details=finding)
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line; `f` is named after its step."""
+        fix = fix_of(problem) if (problem := self.problem) else None
+        first = (FIX._replace(label=fix.title),) if fix and fix.line != CHECK.name else ()
+        fold = ALL_KEYS._replace(label="fold keys" if self._unfolded else "all keys")
+        return (*first, CHECK, EVIDENCE, fold, FILTER)
+
+    @property
+    def reloads_by_itself(self) -> bool:
+        """Never: a check logs in."""
+        return False
+
+    def body(self) -> ComposeResult:
+        """The verdict; what was compared beside the counts; the evidence beside the next steps."""
+        yield self.verdict
+        with self._top:
+            yield from (self.list_panel, self._hsms_panel)
+        with Area(id="explained", classes="row rest"):
+            yield self._evidence_panel
+            yield Area(self._steps_panel, Panel("Recent checks (UTC)", self._past, id="past"), id="side")
+
+    def list_note(self, shown: int, total: int) -> str:
+        """Name the source of the list, unless it is filtered."""
+        check = self.check
+        if shown < total:
+            return super().list_note(shown, total)
+        if not check.replicas:
+            return "cloudhsm-cli" if check.coverage else "from an earlier check"
+        if check.through_host:
+            return "each HSM through a client host (experimental)"
+        return "read from each HSM, which only the lab allows" if self.session.lab else "PKCS#11"
 
     def show(self) -> None:
         """Show the check, complete or not."""
         check = self.check
-        self.verdict.draw(lambda room: self._verdict(room.width))
-        shown, self._shown = self._shown, check
-        if shown is None or shown.judgement is not check.judgement or shown.waiting_for != check.waiting_for:
+        self.verdict.draw(self._verdict)
+        made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running)
+        if made_from != self._shown:
+            self._shown, self._counts = made_from, check.coverage.hsms if check.coverage else ()
+            self._logs = sync_coverage.key_logs(check.coverage) if check.coverage else {}
             self._fill()
+        counted_at = max((each.at for each in self._counts if each.at), default=None)
+        self._hsms_panel.note(f"CloudWatch, {counted_at:%H:%M} UTC" if counted_at else "")
+        self._hsms.draw(self._hsm_lines)
+        self._past.draw(partial(sync_evidence.past_lines, check.past))
+        self.detail.update()
+        self._explain()
+
+    def reload(self) -> None:
+        """Check again after a change, which may have been the repair. The lab is checked anyway."""
+        check = self.check
+        if check.at and self._finding(first=True) and not (self.session.lab or check.login_refused):
+            self.hsmctl_app.check(self.cluster)
 
     async def action_filter(self) -> None:
         """Search all keys, including those that agree."""
@@ -387,19 +175,27 @@ class SyncScreen(ClusterBaseScreen):
         if self._searching != bool(query):
             self._searching = bool(query)
             self._fill()
-        self.matrix.filter_rows(query)
+        self.rows.filter_rows(query)
 
     def describe(self, width: int) -> Description | None:
-        """All details of the selected key, or of the replicas."""
-        line = self.matrix.current
-        if line is None or isinstance(line, AgreeingKeys):
-            told = replica_lines(self.check, Size(width, 100))
-            return (cluster_name(self.cluster), told) if told else None
-        return key_title(line), key_holding_lines(line, self.check, width, whole=True)
+        """All evidence for the selected row, its next steps, and each HSM."""
+        row, check, room = self.rows.current, self.check, Size(width, 100)
+        if row is None:
+            return None
+        if isinstance(row, Compared):
+            evidence, hsms = self._coverage_lines(row, room, names=0), self._hsm_lines(room)
+        else:
+            evidence = sync_matrix.key_holding_lines(row, check, width, whole=True) if self.selected_id else []
+            hsms = sync_matrix.replica_lines(check, room)
+        finding, steps = self._next_steps()
+        todo = sync_evidence.step_lines(steps, finding.caution if finding else "", room) if steps else ()
+        return self._title(), [line for part in (evidence, todo, hsms) if part for line in ((), *part)][1:]
 
     def action_open(self) -> None:
-        """Show the keys that agree one by one, or the details of the selected key."""
-        if isinstance(self.matrix.current, AgreeingKeys):
+        """Show the keys that agree one by one, or the details of the selected row."""
+        row = self.rows.current
+        of_keys = isinstance(row, Compared) and row.kind is EvidenceKind.KEY and row.mark is Mark.REPORTED
+        if isinstance(row, AgreeingKeys) or (of_keys and not self.selected_id):
             self.action_all()
         else:
             self.action_describe()
@@ -408,81 +204,156 @@ class SyncScreen(ClusterBaseScreen):
         """Show all keys, or only those that differ."""
         self._unfolded = not self._unfolded
         self._fill()
+        self.update_header()
 
     async def action_evidence(self, name: str = "") -> None:
-        """Save the differences to a file."""
-        await save_evidence(self, name)
+        """Save the last check for AWS Support; without a file name, ask for one and suggest one."""
+        report, name = self.check.coverage or (self.check.report if self.check.complete else None), name.strip()
+        if report is None:
+            self.warn("There is no check to save yet. Press c to check.")
+        elif not name:
+            await self.ask_line(f"evidence {self.arguments(ArgumentKind.BUNDLE)[0]}")
+        else:
+            try:
+                found = await call(partial(_write, self.session.connection, name, self.cluster, report))
+            except HsmctlError as error:
+                self.warn(error_text(error))
+            else:
+                self.notify(f"Wrote {name}: {counted(found.keys, 'differing key')}, names redacted", markup=False)
 
     def on_resize(self) -> None:
-        """Make the columns for the new width, now and once the layout has its final sizes."""
+        """Fit the list to the new size."""
         self._fill()
-        self.call_after_refresh(self._fill)
+
+    def _stored(self) -> tuple[CoverageFinding, ...]:
+        """What earlier checks and the status found; it is shown until the cluster is checked here."""
+        return () if self.check.replicas else tuple(each.details for each in self._problems() if each.details)
 
     def _fill(self) -> None:
-        check = self.check
-        self.matrix.set_empty_text(_words(check))
-        shown = matrix_rows(check, unfolded=self._unfolded or self._searching)
-        self.matrix.show(shown, matrix_columns(check, self.matrix.size.width or self.size.width))
+        check, unfolded, size = self.check, self._unfolded or self._searching, self.app.size
+        self.set_class(bool(check.replicas), "-matrix")
+        self.list_panel.entitle("Key matrix" if check.replicas else "Compared")
+        self.rows.set_empty_text([(("No keys found" if check.judgement else "Nothing yet", TextRole.MUTED),)])
+        if check.replicas:
+            columns = sync_matrix.matrix_columns(check, size.width - 3)
+            self.rows.show(sync_matrix.matrix_rows(check, unfolded=unfolded), columns)
+            lines = self.rows.counts[1] + max(len(each.heading) for each in columns)
+        else:
+            found = map(sync_coverage.finding_row, self._stored())
+            rows = sync_coverage.compared_rows(check.coverage, unfolded=unfolded) if check.coverage else found
+            self.rows.show(tuple(rows), sync_coverage.COLUMNS)
+            lines = 1 + max(self.rows.counts[1], 0 if self.has_class("-narrow") else len(self._counts))
+        most = size.height // 2 - 2 if unfolded or size.height >= 50 else size.height // 4 + 1
+        self._top.styles.height = min(max(lines, 2) + 2, most)
 
-    def _verdict(self, width: int) -> list[Spans]:
-        """The result of the check, a hold, and the earlier checks."""
-        lines = result_lines(self.check, width)
-        hold = self.session.fleet.holds.get(self._cluster.cluster_id)
-        if hold is not None:
-            lines += note_lines(sign(Mark.ATTENTION), f"on hold by {hold.set_by}: {hold.reason}", width)
-        return [*lines, *history_lines(self.check, self.session.connection.clock.now())]
+    def _verdict(self, room: Size) -> list[Spans]:
+        check, now = self.check, self.session.connection.clock.now()
+        mark, word, sentence = check_verdict(check)
+        if not (check.at or check.error) and (finding := self._finding(first=True)) and not check.replicas:
+            mark, word, sentence = FINDING_MARKS[finding.severity], "unresolved", finding.sentence
+        note = "checking…" if check.running else f"checked {age(now, check.at)} ago" if check.at else ""
+        lines = verdict_lines(mark, word, sentence, room.width, note)[:2]
+        if check.not_read:
+            why = f"Single HSMs were not read, so this is the whole cluster's evidence. {error_text(check.not_read)}"
+            lines += note_lines(sign(Mark.ATTENTION), why, room.width)
+        if hold := self.fleet.holds.get(self._cluster.cluster_id):
+            lines += note_lines(sign(Mark.ATTENTION), f"On hold by {hold.set_by}: {hold.reason}", room.width)
+        scope = check_scope(check)
+        scope += (
+            " :check --via login asks the whole cluster."
+            if scope and check.replicas and self.session.by_coverage
+            else ""
+        )
+        return [*lines, *(wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width) if scope else ())]
 
-    def _detail(self, room: Size) -> list[Spans]:
-        line = self.matrix.current
-        if line is None or isinstance(line, AgreeingKeys):
-            return with_legend(list(replica_lines(self.check, room)), room.width, room.height)
-        lines = [
-            ((" ", TextRole.PLAIN), (key_title(line), TextRole.STRONG)),
-            *key_holding_lines(line, self.check, room.width),
-        ]
-        below = room.height - len(lines) - 1
-        if below > len(self.check.replicas):
-            lines += [(), *replica_lines(self.check, Size(room.width, below))]
+    def _finding(self, *, first: bool = False) -> CoverageFinding | None:
+        """The finding of the selected row, or of the first one."""
+        row, report = next(iter(self.rows.rows.items), None) if first else self.rows.current, self.check.report
+        if isinstance(row, ComparedKey) and report:
+            found = comparison_findings(replace(report, rows=(row,)), self._cluster.cluster_id, "")
+            return next((replace(each, caution=_KEEP) for each in found), None)
+        return row.finding if isinstance(row, Compared) else None
+
+    def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:
+        """The selected finding or else the worst, and its steps. A passed check leaves only a hold to release."""
+        held, check = self._cluster.cluster_id in self.fleet.holds, self.check
+        if finding := self._finding() or self._finding(first=True):
+            repair = (NextStep(StepAction.REPAIR, "Find the cause", "", finding.repair),) if finding.repair else ()
+            return finding, finding.with_hold(held=held).steps or (*repair, _AGAIN)
+        if check_verdict(check)[0] in (Mark.REPORTED, Mark.PROVED):
+            return None, (release_step(self._cluster.cluster_id),) if held else ()
+        return None, (_AGAIN,) if check.ended else ()
+
+    def _title(self) -> str:
+        row = self.rows.current
+        if isinstance(row, ComparedKey):
+            return sync_matrix.key_title(row)
+        return f"Evidence for {row.name}" if isinstance(row, Compared) else "Evidence"
+
+    @on(Table.Moved)
+    def _explain(self) -> None:
+        finding, steps = self._next_steps()
+        self._evidence_panel.entitle(self._title())
+        self._steps_panel.entitle("Next steps" if steps else "Ways to check")
+        self.set_class(not steps, "-quiet")
+        if steps:
+            self._steps.draw(partial(sync_evidence.step_lines, steps, finding.caution if finding else ""))
+        else:
+            self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
+
+    def _ways_to_check(self) -> Sequence[tuple[str, str]]:
+        lab, cluster = self.session.lab, self.session.by_coverage
+        ways = (
+            (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", cluster),
+            (":check --via each-hsm", "Key matrix through a client host; experimental.", cluster),
+            (":check --via lab-node", "Key matrix, which only the lab can read directly.", lab),
+            (":check --deep", "Verifies each key by using it once.", lab or not cluster),
+        )
+        return [(line, says) for line, says, possible in ways if possible]
+
+    def _hsm_lines(self, room: Size) -> Sequence[Spans]:
+        report = self.check.coverage
+        return list(sync_coverage.hsm_lines(report, self._counts, room)) if report else ()
+
+    def _detail(self, room: Size) -> Sequence[Spans]:
+        row, check = self.rows.current, self.check
+        if isinstance(row, Compared):
+            return self._coverage_lines(row, room, names=_NAMES)
+        if isinstance(row, ComparedKey):
+            lines = sync_matrix.key_holding_lines(row, check, room.width)
+        elif report := check.report:
+            parts = {"verified cryptographically": report.proved, "compared by metadata": report.unproven}
+            how = ", ".join(f"{counted(count, 'key')} {words}" for words, count in parts.items() if count)
+            lines = [] if report.unreadable else list(wrap_spans((SPACE, (how, TextRole.PLAIN)), room.width))
+        else:
+            return ()
+        if row is None or isinstance(row, AgreeingKeys) or room.height - len(lines) > len(check.replicas) + 1:
+            lines += [()] if lines else []
+            lines += sync_matrix.replica_lines(check, Size(room.width, room.height - len(lines)))
+        if isinstance(row, AgreeingKeys) and check.judgement:
+            keys = islice(check.judgement.report.rows, len(check.judgement.different), None)
+            names = [str(each.identity) for each in islice(keys, _NAMES)]
+            return [*lines, *sync_evidence.name_lines("Compared", names, Size(room.width, room.height - len(lines)))]
         return with_legend(lines, room.width, room.height)
 
-
-def _words(check: SyncCheck) -> tuple[Spans, ...]:
-    """The text of an empty matrix."""
-    if check.running:
-        return (((f"{Mark.PENDING.glyph} reading {len(check.replicas)} replicas", TextRole.ACCENT),),)
-    if check.error:
-        return (
-            (sign(Mark.UNREADABLE), (f" {check.error}", TextRole.PLAIN)),
-            ((check.error.hint, TextRole.ACCENT),),
-        )
-    if check.report is None:
-        return (
-            (("The keys of this cluster were not compared yet.", TextRole.STRONG),),
-            (("Each row is a key, each column a replica. Differences come first.", TextRole.MUTED),),
-            ((CHECK.key, TextRole.ACCENT), ("  compares them now; it only reads attributes", TextRole.MUTED)),
-        )
-    return ((("no key found on any replica", TextRole.MUTED),),)
+    def _coverage_lines(self, row: Compared, room: Size, *, names: int) -> list[Spans]:
+        report = self.check.coverage
+        if row.finding:
+            lines = sync_evidence.finding_lines(row.finding, room)
+            logged = self._logs.get(next(iter(row.finding.references), ""), ())
+            return [*lines, *sync_coverage.log_lines(logged, room.height - len(lines))]
+        if report is None:
+            return []
+        lines = sync_evidence.clue_lines(tuple(sync_coverage.row_clues(row, report.evidence)), row.mark, room.width)
+        members = sync_coverage.row_members(row, report, names)
+        return [*lines, *sync_evidence.name_lines("Compared", members, Size(room.width, room.height - len(lines)))]
 
 
-async def save_evidence(screen: BaseScreen, name: str) -> None:
-    """Save the cluster's last check; without a file name, ask for one and suggest one."""
-    cluster = screen.cluster
-    check = screen.session.fleet.check(cluster) if cluster else None
-    if cluster is None or check is None or check.report is None or check.running:
-        screen.warn("there is no check to save; press c to compare the replicas")
-    elif not name:
-        await screen.ask_line(f"evidence {screen.arguments(ArgumentKind.BUNDLE)[0]}")
-    else:
-        try:
-            found = await call(partial(_write, screen.session.connection, name.strip(), cluster, check.report))
-        except HsmctlError as error:
-            screen.warn(f"{error}: {error.hint}")
-        else:
-            said = f"{counted(found.keys, 'key')}, without labels, ids and users; SHA-256 {found.sha256[:16]}…"
-            screen.notify(f"saved {name.strip()}: {said}", markup=False)
+def _identity(row: Row) -> Hashable:
+    return row.identity if isinstance(row, Compared) else sync_matrix.row_identity(row)
 
 
-def _write(connection: Connection, name: str, cluster: Cluster, report: Report) -> EvidenceFile:
+def _write(connection: Connection, name: str, cluster: Cluster, report: Report | CoverageReport) -> EvidenceFile:
     """Write the file, on a thread."""
     from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, write
 

@@ -1,181 +1,223 @@
-"""The sync screen of a real cluster: AWS's counts for each HSM, and coverage as cloudhsm-cli reports it.
+"""What a check of a real cluster compared, and AWS's counts for each HSM.
 
-PKCS#11 shows a cluster as one replica, so no cell can name an HSM that lacks a key. Only the counts are known for each
+To its clients a cluster is one token, so no cell can name an HSM that lacks a key. Only the counts are known for each
 HSM.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from datetime import datetime
-from typing import ClassVar
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta
+from itertools import groupby
+from typing import NamedTuple
 
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CHECK, COPY, DESCRIBE, FILTER, HELP, HOLD, LINE, RELEASE, USER
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import ui_hint
-from hsmctl.screens.state.run_coverage_check import COVERAGE_MARKS
-from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.base_screen import Description
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
-from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.detail import heading
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, is_problem, rank, role, sign
+from hsmctl.screens.widgets.plot import over_time
 from textual.geometry import Size
 
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Grade
-from hsmctl.base.marks import VERDICTS, Mark
-from hsmctl.base.text_format import shortened
-from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, CoverageFinding, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
-
-_METRICS = {KEY_METRIC: "token keys", USER_METRIC: "free users"}
-_OWN = (CHECK, HOLD, RELEASE)
-_CELL = 9
-"""Width of an HSM's column."""
-_REPAIR = {
-    EvidenceSeverity.NOTE: "nothing to fix; check again in a minute",
-    EvidenceSeverity.UNSEEN: "not everything could be read, so differences are possible",
-}
-
-
-class CoverageScreen(ClusterBaseScreen):
-    """The findings of the last check."""
-
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (CHECK, DESCRIBE, USER, COPY, FILTER, LINE, HELP)
-
-    def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self.findings: Table[CoverageFinding] = Table(
-            _COLUMNS, lambda finding: (finding.kind, finding.name, finding.says), id="findings"
-        )
-        super().__init__(session, cluster, self.findings)
-
-    @property
-    def check(self) -> SyncCheck:
-        """The cluster's last check."""
-        return self.session.fleet.check(self._cluster)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the check ended."""
-        return self.check.at
-
-    @property
-    def selected_id(self) -> str | None:
-        """The name of the selected finding."""
-        return self.findings.current.name if self.findings.current else None
-
-    def show(self) -> None:
-        """Show the last check."""
-        check = self.check
-        self.verdict.draw(lambda room: list(self._verdict(room.width)))
-        self.findings.set_empty_text(_empty(check))
-        self.findings.show(check.coverage.findings if check.coverage else ())
-        self.detail.draw(self._detail)
-
-    def describe(self, width: int) -> Description | None:
-        """All details of the selected finding."""
-        finding = self.findings.current
-        if finding is None:
-            return None
-        told = (
-            ("what", str(finding.kind)),
-            ("found", finding.says),
-            ("severity", str(finding.severity)),
-            ("source", str(finding.source)),
-            ("grade", str(finding.grade)),
-            ("repair", finding.next_command or _REPAIR.get(finding.severity, "")),
-        )
-        return finding.name, fact_lines(told, width)
-
-    def _verdict(self, width: int) -> Iterator[Spans]:
-        check, report = self.check, self.check.coverage
-        if report is not None:
-            mark = VERDICTS[report.verdict]
-            said = report.headline
-            yield (" ", TextRole.PLAIN), sign(mark), (f" {said}", role(mark))
-            for line in note_lines((" ", TextRole.PLAIN), report.checked, width):
-                yield tuple((text, TextRole.MUTED) for text, _ in line)
-        elif check.error is not None:
-            yield (" ", TextRole.PLAIN), sign(Mark.UNREADABLE), (f" {check.error}", TextRole.PLAIN)
-        held = self.session.fleet.holds.get(self._cluster.cluster_id)
-        if held is not None:
-            yield from note_lines(sign(Mark.ATTENTION), f"on hold by {held.set_by}: {held.reason}", width)
-
-    def _detail(self, room: Size) -> list[Spans]:
-        """How to fix the selected finding, and AWS's counts for each HSM."""
-        finding, report = self.findings.current, self.check.coverage
-        lines: list[Spans] = []
-        if finding is not None:
-            lines += note_lines(sign(COVERAGE_MARKS[finding.severity]), finding.sentence, room.width)
-            lines.append(((f"   {finding.grade} by {finding.source}", TextRole.MUTED),))
-            mending = finding.next_command or _REPAIR.get(finding.severity, "")
-            if mending:
-                lines += note_lines(("▸", TextRole.ACCENT), ui_hint(mending), room.width)
-            lines.append(())
-        return [*lines, *(_counts(report, room.width) if report else ())]
-
-
-def _counts(report: CoverageReport, width: int) -> Iterator[Spans]:
-    """CloudWatch's counts, a column for each HSM. Counts that differ from the largest stand out."""
-    evidence = report.evidence
-    if not evidence.counts:
-        return
-    each_line = max(1, (width - 16) // (_CELL + 1))
-    yield ((" PER HSM", TextRole.STRONG), (" inferred from CloudWatch, some minutes old", TextRole.MUTED))
-    for start in range(0, len(evidence.active), each_line):
-        hsms = evidence.active[start : start + each_line]
-        heads = "".join(f" {shortened(name, _CELL):>{_CELL}}" for name in hsms)
-        yield ((f"   {'':<13}{heads}", TextRole.MUTED),)
-        for metric, name in _METRICS.items():
-            counts = evidence.counts.get(metric, {})
-            usual = max(counts.values(), default=0)
-            cells: list[Span] = [(f"   {name:<13}", TextRole.MUTED)]
-            for hsm_id in hsms:
-                count = counts.get(hsm_id)
-                shown = f" {Mark.UNREADABLE.glyph if count is None else f'{count:,}':>{_CELL}}"
-                cells.append(
-                    (shown, TextRole.PLAIN if count == usual else TextRole.LOUD if count is None else TextRole.WARN)
-                )
-            yield tuple(cells)
-
-
-def _empty(check: SyncCheck) -> tuple[Spans, ...]:
-    """The text shown when there is no finding."""
-    if check.running and check.coverage is None:
-        return (((f"{Mark.PENDING.glyph} reading CloudWatch, and cloudhsm-cli on a client host", TextRole.ACCENT),),)
-    if check.coverage is not None:
-        return (((f"{Mark.REPORTED.glyph} no difference found", TextRole.GOOD),),)
-    if check.error is not None:
-        return (((check.error.hint, TextRole.ACCENT),),)
-    return (
-        (("This cluster was not checked yet.", TextRole.STRONG),),
-        (
-            (
-                "A check reads users, trust anchors and quorum with cloudhsm-cli, and counts from CloudWatch.",
-                TextRole.MUTED,
-            ),
-        ),
-        ((CHECK.key, TextRole.ACCENT), ("  checks now; it logs in as the crypto user and uses no key", TextRole.MUTED)),
-    )
-
-
-def _name(finding: CoverageFinding) -> Spans:
-    return sign(COVERAGE_MARKS[finding.severity]), (f" {finding.name}", TextRole.STRONG)
-
-
-def _graded(finding: CoverageFinding) -> Spans:
-    mark = Mark.INFERRED if finding.grade is Grade.INFERRED else Mark.REPORTED
-    return (f"{mark.glyph} {finding.grade}", TextRole.MUTED),  # fmt: skip
-
-
-_COLUMNS: tuple[TableColumn[CoverageFinding], ...] = (
-    TableColumn(heading=("FINDING",), text=lambda finding: finding.name, draw=_name, width=22),
-    TableColumn(heading=("WHAT",), text=lambda finding: str(finding.kind), role=TextRole.MUTED, width=12),
-    TableColumn(heading=("SAYS",), text=lambda finding: finding.says, width=24, grows=True),
-    TableColumn(heading=("BY",), text=lambda finding: str(finding.source), role=TextRole.MUTED, width=8, from_width=90),
-    TableColumn(heading=("GRADE",), text=lambda finding: str(finding.grade), draw=_graded, width=11),
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted, user_names
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.sync.rules.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    Clue,
+    ClusterEvidence,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceSeverity,
 )
+from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+
+FINDING_MARKS = {
+    EvidenceSeverity.DRIFT: Mark.BAD,
+    EvidenceSeverity.ATTRIBUTES: Mark.ATTRIBUTES,
+    EvidenceSeverity.UNSEEN: Mark.UNREADABLE,
+    EvidenceSeverity.NOTE: Mark.ATTENTION,
+}
+_METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
+_CAUSES = {
+    "missing": "not on every HSM",
+    "lost": "not on every HSM",
+    "half deleted": "deleted on some HSMs",
+    "different": "different key value",
+}
+_CLI = "cloudhsm-cli"
+
+
+class Compared(NamedTuple):
+    """A row: a finding, things of one kind that agree or were not seen, or one key that agrees."""
+
+    mark: Mark
+    name: str
+    result: str
+    kind: EvidenceKind
+    finding: CoverageFinding | None = None
+    reference: str = ""
+    """The reference of a single key that agrees."""
+
+    @property
+    def identity(self) -> tuple[object, ...]:
+        """Identifies the row in the next check."""
+        return self.finding.identity if self.finding else (self.kind, self.mark, self.reference)
+
+
+COLUMNS: tuple[TableColumn[Compared], ...] = (
+    TableColumn(
+        heading=("ITEM",),
+        text=lambda row: row.name,
+        draw=lambda row: (sign(row.mark), (f" {row.name}", TextRole.STRONG if row.finding else TextRole.PLAIN)),
+        width=22,
+        grows=True,
+    ),
+    TableColumn(
+        heading=("RESULT",),
+        text=lambda row: row.result,
+        draw=lambda row: ((row.result, TextRole.PLAIN if row.mark is Mark.REPORTED else role(row.mark)),),
+        width=20,
+        fills=True,
+    ),
+)
+
+
+def finding_row(finding: CoverageFinding) -> Compared:
+    """Return the row of a finding."""
+    name = _METRICS.get(finding.name, finding.name)
+    name = f"User {name}" if finding.kind is EvidenceKind.USER else name
+    name = f"Connection: {name}" if finding.kind is EvidenceKind.CONNECTION else name
+    result = _CAUSES.get(finding.cause, finding.says)
+    return Compared(FINDING_MARKS[finding.severity], name, result, finding.kind, finding)
+
+
+def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compared]:
+    """Yield the findings, then the rest. `unfolded` lists the keys that agree one by one."""
+    yield from map(finding_row, report.findings)
+    for item in report.compared:
+        kind = _kind(item)
+        if unfolded and item.checked and kind is EvidenceKind.KEY:
+            named = {reference for each in report.problems for reference in each.references}
+            for key in (key for key in report.evidence.keys or () if key.reference not in named):
+                yield Compared(Mark.REPORTED, key.label or key.reference, item.result, kind, None, key.reference)
+        else:
+            yield Compared(Mark.REPORTED if item.checked else Mark.UNPROVEN, item.item, item.result, kind)
+
+
+def _kind(item: ComparedItem) -> EvidenceKind:
+    return next(kind for kind in EvidenceKind if kind in item.item.lower())
+
+
+def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
+    """Yield the evidence for a row without a finding."""
+    if row.mark is not Mark.REPORTED:
+        yield _unseen(row, evidence)
+    else:
+        reached = f"{evidence.host} was connected to {evidence.connected} of {counted(len(evidence.active), 'HSM')}."
+        if row.kind is EvidenceKind.QUORUM:
+            yield Clue("The HSMs need the same approvals", f'No value is "inconsistent". {reached}', _CLI)
+        else:
+            says = f'{"Its" if row.reference else "Their"} cluster-coverage is "full". {reached}'
+            yield Clue(f"Found {row.result}", says, _CLI)
+    metric = {EvidenceKind.KEY: KEY_METRIC, EvidenceKind.USER: USER_METRIC}.get(row.kind, "")
+    if counts := evidence.counts.get(metric):
+        low, high = min(counts.values()), max(counts.values())
+        on = f"{len(counts)} of {counted(len(evidence.active), 'HSM')}"
+        same = f"{metric} is {low:,} on {on}." if low == high else f"{metric} is between {low:,} and {high:,}."
+        yield Clue(f"The {row.kind} counts {'are equal' if low == high else 'differ'}", same, "CloudWatch")
+
+
+def _unseen(row: Compared, evidence: ClusterEvidence) -> Clue:
+    if row.kind is EvidenceKind.KEY and evidence.keys is not None:
+        says = "A crypto user lists only its own, shared and public keys. Add the owners to the setting crypto_users."
+        return Clue(f"These keys are not visible to {user_names(evidence.as_users)}", says, "")
+    why = " ".join(evidence.failures.values()) or "This check left them out; :check --via login reads them."
+    return Clue("Not checked", why, "")
+
+
+def row_members(row: Compared, report: CoverageReport, most: int) -> Sequence[str]:
+    """Return the first of the things that a passed row stands for."""
+    evidence = report.evidence
+    if row.mark is not Mark.REPORTED or row.reference:
+        return ()
+    wrong = {name for each in report.problems for name in (each.references or (each.name,))}
+    if row.kind is EvidenceKind.KEY:
+        keys = (evidence.keys or ())[: most + len(wrong)]
+        return sorted({key.label or key.reference for key in keys if key.reference not in wrong})
+    if row.kind is EvidenceKind.USER:
+        return [f"{user.name} ({user.role})" for user in evidence.users or () if user.name not in wrong]
+    if row.kind is EvidenceKind.ANCHOR:
+        return [each.reference for each in evidence.anchors or () if each.reference not in wrong]
+    return [f"{service}: {value or 'off'}" for service, value in (evidence.values or {}).items()]
+
+
+def key_logs(report: CoverageReport) -> Mapping[str, Sequence[tuple[str, AuditEntry]]]:
+    """Return what each HSM logged about the keys that differ, by their reference, newest first."""
+    wanted = {reference for each in report.problems for reference in each.references}
+    found: dict[str, list[tuple[str, AuditEntry]]] = {}
+    for hsm_id, entries in report.evidence.logs.items():
+        for entry in entries:
+            for reference in wanted.intersection(f"0x{handle:016x}" for handle in entry.handles):
+                found.setdefault(reference, []).append((hsm_id, entry))
+    return {name: sorted(its, key=lambda pair: pair[1].at, reverse=True) for name, its in found.items()}
+
+
+def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Spans]:
+    """Show as many entries of audit logs as fit."""
+    lines: list[Spans] = [
+        (
+            (f" {entry.at:%m-%d %H:%M:%S}  ", TextRole.MUTED),
+            (f"{hsm_id}  {entry.opcode}", TextRole.PLAIN),
+            (f"  {entry.user}  {entry.response if entry.code else ''}", TextRole.MUTED),
+        )
+        for hsm_id, entry in entries[: max(0, height - 2)]
+    ]
+    return [(), heading("The key in the audit logs", "UTC, last 24 h"), *lines] if lines else []
+
+
+def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], room: Size) -> Iterator[Spans]:
+    """Show CloudWatch's counts, a line for each HSM; if not all fit, the worst ones and a count of the others."""
+    most = max((each.keys or 0 for each in hsms), default=0)
+    users = max((each.users or 0 for each in hsms), default=0)
+    marked = [(_hsm_mark(each, most, users), each) for each in sorted(hsms, key=lambda each: (each.zone, each.hsm_id))]
+    folded: list[tuple[Mark, HsmCounts]] = []
+    if len(marked) >= room.height:
+        marked.sort(key=lambda pair: rank(pair[0]))
+        marked, folded = marked[: max(0, room.height - 2)], marked[max(0, room.height - 2) :]
+    width = max((len(each.hsm_id) for each in hsms), default=0)
+    plot = min(60, room.width - width - 24)
+    gaps = "Gap in keys, last hour" if plot >= 22 else "Gap, 1 h"
+    yield ((f" {'HSM':<{width + 2}}  AZ    Keys  Users  {gaps}", TextRole.MUTED),)
+    for mark, each in marked:
+        its = role(mark) if is_problem(mark) else TextRole.PLAIN
+        yield (
+            *(SPACE, sign(mark), (f" {each.hsm_id:<{width}}", its), (f"  {each.zone[-2:]:<2}", TextRole.MUTED)),
+            (f"{_number(each.keys):>8}", TextRole.PLAIN if each.keys == most else role(mark)),
+            (f"{_number(each.users):>7}  ", TextRole.PLAIN if each.users == users else role(mark)),
+            *_gaps(report, each, plot),
+        )
+    if folded:
+        mark = folded[0][0]
+        same = f" with {counted(most, 'key')} each" if mark is Mark.REPORTED else ""
+        yield SPACE, sign(mark), (f" {counted(len(folded), 'more HSM')}{same}", TextRole.MUTED)
+
+
+def _hsm_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
+    if hsm.suspected:
+        return Mark.BAD
+    if hsm.keys is None:
+        return Mark.UNREADABLE
+    return Mark.REPORTED if hsm.keys == keys and hsm.users in (None, users) else Mark.ATTENTION
+
+
+def _number(count: int | None) -> str:
+    return "?" if count is None else f"{count:,}"
+
+
+def _gaps(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
+    """Plot the minutes in which the HSM had fewer keys than the fullest one; those without a value are dots."""
+    if (now := report.evidence.at) and width > 0:
+        bars = over_time(hsm.gaps, now - timedelta(hours=1), now, width)
+        signs = {None: ("·", TextRole.LINE), False: ("▁", TextRole.GOOD), True: ("▆", TextRole.BAD)}
+        for gap, run in groupby(None if value is None else value > 0 for value in bars):
+            yield signs[gap][0] * len(list(run)), signs[gap][1]

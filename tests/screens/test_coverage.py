@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
+from pathlib import Path
 
-from hsmctl.screens.views.sync_coverage import CoverageScreen
-from support.screens.stage import opened
+import pytest
+from hsmctl.screens.state.check_arguments import check_options
+from support.screens.stage import NEVER, opened, staged
 from support.world import HSMS, World
 
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
@@ -34,41 +37,54 @@ def world(count: int = 5) -> World:
     return made
 
 
+def lacking_a_key() -> World:
+    """A cluster whose second HSM lacks key-0."""
+    made = world()
+    first, *others = made.consoles.cluster.keys
+    made.consoles.cluster.keys = (replace(first, coverage="inconsistent"), *others)
+    made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
+    return made
+
+
 async def test_what_agrees_is_reported_with_its_scope() -> None:
     async with opened(world(2), PROD, (120, 40)) as stage:
         await stage.press("s")
-        await stage.sees("This cluster was not checked yet.")
+        await stage.sees("NOT CHECKED")
         await stage.press("c")
-        await stage.sees_line("✓ No differences found in 2 keys")
-        await stage.sees("compared by count only", "PER HSM inferred")
-        await stage.sees_line("token keys", "5")
-        await stage.sees_line("free users", "1,020")
-        await stage.press("minus")
-        await stage.sees_line("ACTIVE", "no difference seen")
+        await stage.sees_line("✓ PASSED", "No differences found in 2 keys")
+        await stage.sees("compared by count only", 'cluster-coverage is "full"')
+        await stage.sees_line("? 3 keys", "not visible to crypto_user")
+        await stage.sees_line(f"✓ {HSMS[0]}", "1a", " 5 ")
+        await stage.press("a")
+        await stage.sees_line("✓ key-1", "on every HSM")
 
 
 async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
-    made = world()
+    made = lacking_a_key()
     del made.consoles.cluster.users[HSMS[0]]["app_user"]
-    made.consoles.cluster.keys = (
-        replace(made.consoles.cluster.keys[0], coverage="inconsistent"),
-        *made.consoles.cluster.keys[1:],
-    )
-    made.estate.keys = {HSMS[0]: [5.0, 5.0], HSMS[1]: [4.0, 4.0], HSMS[2]: [5.0, 5.0]}
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
-        await stage.sees_line("× User app_user is missing on some HSM (and 1 more problem)")
-        await stage.sees_line("× app_user", "user", "missing on some HSM", "reported")
-        await stage.sees_line("key-0", f"is missing, probably on {HSMS[1]}")
-        assert isinstance(stage.app.screen, CoverageScreen)
-        names = [finding.name for finding in stage.app.screen.findings.rows.shown]
-        await stage.press(*["down"] * names.index("app_user"))
+        await stage.sees_line("NOT IN SYNC", "User app_user is missing on some HSM (and 1 more problem)")
         await stage.sees("hsmctl user repair app_user")
-        await stage.press("d")
-        await stage.sees("repair")
-        await stage.press("escape", "minus")
-        await stage.sees_line("× lab", "User app_user is missing on some HSM")
+        await stage.press("down")
+        await stage.sees(f"The key is probably missing on {HSMS[1]}", "inferred", "Do not delete or recreate")
         assert [each.hsms for each in stage.app.sessions.problems if each.details] == [(), (HSMS[1],)]
+
+
+async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp_path: Path) -> None:
+    made = lacking_a_key()
+    async with staged(made.hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
+        await stage.press("c", "s")
+        await stage.sees("The key is probably missing")
+        await stage.sees_line("● Block deletions", " f ")
+        await stage.press("f")
+        await stage.sees("On hold by", "● Check again")
+        await stage.enter(f"evidence {tmp_path}/case.json")
+        await stage.sees("1 differing key, names redacted")
+        assert json.loads((tmp_path / "case.json").read_text())["verdict"] == "not in sync"
+        made.consoles.cluster.keys, made.estate.keys = world().consoles.cluster.keys, {hsm: [5.0] for hsm in HSMS}
+        await stage.press("f")
+        await stage.sees("PASSED", "● Release the hold")
 
 
 async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> None:
@@ -76,6 +92,42 @@ async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> No
     made.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", "")
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
-        await stage.sees_line("? connection host: app1: no answer")
-        await stage.sees_line("token keys", "5")
-        await stage.misses("no difference")
+        await stage.sees_line("? UNKNOWN", "app1: no answer")
+        await stage.sees_line(f"✓ {HSMS[0]}", " 5 ")
+        await stage.misses("No differences")
+        await stage.enter("check --via each-hsm")
+        await stage.sees("Single HSMs were not read")
+        await stage.press("v")
+        await stage.sees("? Key sync")
+
+
+@pytest.mark.parametrize(
+    ("line", "why"),
+    [
+        ("--via lab-node", "only the HSMs of a lab"),
+        ("--via nothing", "'nothing' is not one of"),
+        ("--deep", "cannot be read one by one"),
+        ("--client nobody", "no such client host"),
+        ("--baseline keys.json", "only in a shell"),
+        ("--help", "no such option"),
+        ("'open", "quotation mark"),
+    ],
+)
+def test_arguments_that_do_not_fit_are_refused(line: str, why: str) -> None:
+    with pytest.raises(UsageError, match=why):
+        check_options(line, World().hsmctl(PROD))
+
+
+def test_arguments_mean_what_they_mean_in_a_shell() -> None:
+    name, options = check_options("payments --via host --client app1 --timeout 1m", World().hsmctl(PROD))
+    assert (name, options.levels, options.client, options.seconds) == ("payments", {"control", "host"}, "app1", 60)
+
+
+async def test_keys_are_used_only_by_the_check_that_asks_for_it() -> None:
+    async with opened() as stage:
+        await stage.enter("check --deep")
+        await stage.shows("sync")
+        await stage.settle()
+        assert stage.app.screen.check.report.uses
+        await stage.press("c")
+        assert not stage.app.screen.check.report.uses

@@ -33,50 +33,40 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
         await stage.press("n")
         await stage.settle()
         hsm = document["hsm"]["HsmId"]
-        await stage.sees_line(f"app1 → {hsm}", "tcp/2223", "REACHABLE")
-        await stage.sees_line(" there ")
-        await stage.sees_line(" back ")
-        await stage.sees_line("✓ 3 of 3 pairs reachable · from AWS's configuration, not tested; c tests it")
+        await stage.sees(f"Path app1 → {hsm}", "3 of 3 paths open in the AWS configuration; not tested.")
+        await stage.sees_line("✓ OPEN", "app1 can reach all 3 HSMs", "TCP 2223")
+        await stage.sees_line("✓ app1", "same VPC", "✓ open")
+        await stage.sees_line("Security group", "✓ allows", "✓ stateful")
 
 
 async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -> None:
     _, connection, _ = prepared("client-without-the-group")
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
-        await stage.settle()
-        await stage.sees_line("app1 →", "BLOCKED")
-        await stage.sees_line(" fix ", "aws ec2")
+        await stage.sees_line("× BLOCKED", "app1 cannot reach any of the 3 HSMs")
+        await stage.sees_line("× app1", "same VPC")
+        await stage.sees_line("Security group", "× no inbound rule")
+        await stage.sees_line("Client", "✓ to port 2223", "– not reached")
+        await stage.sees_line(" Fix ", "aws ec2")
         await stage.press("f")
         assert stage.app.clipboard.startswith("aws ")
 
 
-async def test_the_worst_way_is_drawn_first_and_the_others_are_named() -> None:
+async def test_the_worst_way_is_drawn_first_and_the_others_follow() -> None:
     _, connection, _ = prepared("closed-acl-in-one-subnet")
-    async with staged(connection, (120, 80)) as stage:
-        await stage.press("n")
-        await stage.settle()
-        await stage.sees_line("× app1", "‹×›", "2 of 3: NACL_FWD_EGRESS_DENY")
-        await stage.sees_line("app1 → hsm-2", "BLOCKED")
-        await stage.sees_line("× BLOCKED NACL_FWD_EGRESS_DENY", "hsm-3")
-        await stage.sees_line("✓ REACHABLE", "hsm-1")
-        await stage.press("h", "h")
-        await stage.sees_line("app1 → hsm-1", "REACHABLE")
-
-
-async def test_ways_that_are_alike_are_drawn_once() -> None:
-    _, connection, _ = prepared("same-vpc")
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
-        await stage.settle()
-        await stage.sees_line(" also  hsm-2, hsm-3")
+        await stage.sees("app1 cannot reach 2 of 3 HSMs", "Path app1 → hsm-2", "NACL_FWD_EGRESS_DENY")
+        await stage.press("h", "h")
+        await stage.sees("Path app1 → hsm-1", "›✓ open")
 
 
-async def test_a_low_screen_counts_the_stations_of_a_sound_direction_before_it_drops_the_fix() -> None:
+async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:
     _, connection, _ = prepared("transit-zone")
-    async with staged(connection, (80, 34)) as stage:
+    async with staged(connection) as stage:
         await stage.press("n")
-        await stage.settle()
-        await stage.sees("hops OK", "TGW_AZ_NOT_ATTACHED:", " fix ")
+        await stage.sees_line("Transit gateway", "×")
+        await stage.sees("other hops", "TGW_AZ_NOT_ATTACHED", " Fix ")
 
 
 async def test_a_client_is_asked_about_by_hand_and_nonsense_is_refused() -> None:
@@ -89,7 +79,7 @@ async def test_a_client_is_asked_about_by_hand_and_nonsense_is_refused() -> None
         await stage.sees("nonsense is not an instance")
         await stage.enter(f"client {_source(load(document).clients[0])}")
         await stage.settle()
-        await stage.sees_line(" there ")
+        await stage.sees("Request ↓")
 
 
 async def test_without_a_client_host_there_is_nobody_to_probe_from() -> None:

@@ -261,9 +261,14 @@ class PairResult:
     def link(self) -> str:
         """What the client connects through; empty if the path is not known."""
         kinds = {hop.kind for hop in self.forward.hops}
-        return next(
-            (name for kind, name in _LINKS.items() if kind in kinds), "same VPC" if self.primary is None else ""
-        )
+        local = all(any(hop.leads_to == "local" for hop in path.hops) for path in (self.forward, self.reply))
+        inside = self.primary is None or (local and HopKind.SECURITY_GROUP in kinds and not self._overlaps)
+        return next((name for kind, name in _LINKS.items() if kind in kinds), "same VPC" if inside else "")
+
+    @property
+    def _overlaps(self) -> bool:
+        """Whether a local route takes packets that are meant for another network with the same addresses."""
+        return any(each.code is FindingCode.RT_LOCAL_CAPTURE for each in self.findings)
 
     @property
     def primary(self) -> NetFinding | None:

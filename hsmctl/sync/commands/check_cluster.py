@@ -11,7 +11,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import VERDICTS, Mark
-from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -123,7 +123,7 @@ class EvidenceOptions:
     """Whether an option was given that needs replicas."""
 
 
-def levels(session: Session, wanted: EvidenceOptions) -> frozenset[EvidenceLevel]:
+def levels(context: Context, wanted: EvidenceOptions) -> frozenset[EvidenceLevel]:
     """The levels of evidence to use; none if replicas are compared one by one.
 
     To its clients a cluster is one replica, so it is checked by these levels unless the context has tokens. A lab is
@@ -132,7 +132,6 @@ def levels(session: Session, wanted: EvidenceOptions) -> frozenset[EvidenceLevel
     Raises:
         UsageError: the options do not fit together.
     """
-    context = session.connection.context
     if wanted.via == LAB_NODE and context.kind is not ContextKind.LAB:
         raise UsageError("--via lab-node", "only the HSMs of a lab can be read one by one", "--via login")
     if wanted.via in tuple(EvidenceLevel):

@@ -141,7 +141,12 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     names = (session.place(first), session.place(second))
     command = shlex.join(("sync", "diff", first, second))
     report = checked(
-        session, None, names, deadline, lambda: deep_nonce(session, command, yes=yes) if deep else None, session.age()
+        session,
+        None,
+        names,
+        deadline,
+        lambda: deep_nonce(session.connection, command, yes=yes) if deep else None,
+        session.age(),
     )
     sides = tuple([each for each in report.readings if _of_side(each, name)] for name in names)
     found = compare_sides(names, (sides[0], sides[1]))

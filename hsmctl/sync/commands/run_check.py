@@ -9,6 +9,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import ContextKind
 from hsmctl.cli.session import Session
+from hsmctl.connection import Connection
 from hsmctl.state.io.history_file import History
 from hsmctl.state.rules.past_check import KEYS, KnownProblem
 from hsmctl.sync.commands.check_document import progress
@@ -58,15 +59,15 @@ def remember_comparison(history: History, report: Report, user: str, now: dateti
         remember(history, scope(report), {KEYS: (), keys_of(user): found, CHECK: ()}, now, notes)
 
 
-def deep_nonce(session: Session, command: str, *, yes: bool) -> bytes:
+def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
     """The random number that the keys use in this run of a command with --deep.
 
     Raises:
         Denied: the context allows no key to be used.
         UsageError: --yes is missing outside the lab.
     """
-    context = session.connection.context
-    nonce = session.connection.use(ReplicaChecks).nonce()
+    context = connection.context
+    nonce = connection.use(ReplicaChecks).nonce()
     if context.kind is not ContextKind.LAB and not yes:
         named = ", ".join(context.deep_allow)
         raise UsageError(

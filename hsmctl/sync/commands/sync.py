@@ -93,7 +93,7 @@ def check_sync(
     wanted = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=replicas)
     if via == "each-hsm":
         return check_each_hsm(session, cluster, wanted, deadline if typed("deadline") else None)
-    if asked := levels(session, wanted):
+    if asked := levels(session.connection.context, wanted):
         return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
     earlier = load(then) if then else None
     report = checked(
@@ -101,7 +101,7 @@ def check_sync(
         cluster,
         names,
         deadline,
-        lambda: deep_nonce(session, "sync check", yes=yes) if deep else None,
+        lambda: deep_nonce(session.connection, "sync check", yes=yes) if deep else None,
         spent=session.age(),
     )
     drift = _since(earlier, report)

@@ -132,7 +132,7 @@ def watch_sync(
     news_of: Iterator[tuple[Report | CoverageReport | HsmctlError, tuple[SyncChange, ...]]]
     if via is None and session.connection.context.kind is ContextKind.LAB:
         via = LAB_NODE
-    if asked := levels(session, EvidenceOptions(via=via, replicas=bool(names))):
+    if asked := levels(session.connection.context, EvidenceOptions(via=via, replicas=bool(names))):
         checks = cluster_checks(session, cluster, asked, deadline)
         news_of = watched(checks, evidence_changes, clock, every=every, count=count)
     else:

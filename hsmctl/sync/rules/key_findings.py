@@ -185,7 +185,7 @@ def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidenc
         repair=repairs[0].command if repairs else "",
         effect="An operation with the key can succeed on one HSM and be refused on another.",
         clues=(Clue("The HSMs disagree", f'"{INCONSISTENT}": {what}. Counts cannot show on which HSM.', _CLI),),
-        steps=(*repairs, _release(evidence.cluster_id)) if repairs else _protect(found, evidence),
+        steps=(*repairs, release_step(evidence.cluster_id)) if repairs else _protect(found, evidence),
     )
 
 
@@ -216,10 +216,11 @@ def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = Fa
             "Saves the evidence as case.json, with names redacted.",
             f"hsmctl sync evidence {cluster} --out case.json",
         ),
-        _release(cluster),
+        release_step(cluster),
     )
 
 
-def _release(cluster: str) -> NextStep:
+def release_step(cluster: str) -> NextStep:
+    """The last step for every key that differs."""
     command = f"hsmctl sync hold release {cluster} --reason 'keys are in sync again'"
     return NextStep(StepAction.RELEASE, "Release the hold", "When a check has passed.", command)

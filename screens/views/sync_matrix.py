@@ -1,0 +1,304 @@
+"""The key matrix, where HSMs or tokens can be read one by one, and what each of them holds of the selected key.
+
+They are numbered in the order of the check and grouped by zone. Keys that agree are combined into one row, which still
+shows those that could not be read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Sequence
+from functools import lru_cache
+from itertools import groupby
+from textwrap import wrap
+
+from hsmctl.screens.state.check_summary import AgreeingKeys, CheckSummary
+from hsmctl.screens.state.cluster_problems import replica_mark
+from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.views.check_verdict import key_count, replica_tiles
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.glyph import Spans, TextRole, is_problem, rank, role, sign
+from hsmctl.screens.widgets.tiles import tile_lines
+from textual.geometry import Size
+
+from hsmctl.base.marks import CELLS, Mark
+from hsmctl.base.text_format import counted, shortened
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.compared_key import ComparedKey
+from hsmctl.sync.rules.history import sparks
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.replica import Replica
+
+_MARKS = {**CELLS, Cell.UNPROVEN: Mark.REPORTED}
+"""A key without a check value is still there with the same metadata; the details say how it is known."""
+_WORDS = {Cell.UNPROVEN: "present", Cell.REPORTED: "same", Cell.PROVED: "verified", Cell.HEALING: "copying"}
+_NAMED = 28
+"""Width of the columns beside a replica's name and its chart."""
+_LEAST = 8
+"""Smallest number of checks shown for each replica."""
+_CHECKS = "Checks"
+
+
+def replica_lines(check: SyncCheck, room: Size) -> Sequence[Spans]:
+    """Show each replica with its earlier results and problems; tiles if there are too many."""
+    found = {each.replica: each.marks for each in sparks(check.past)} if len(check.past) > 1 else {}
+    if not found or len(check.replicas) + 1 > room.height:
+        return tile_lines(replica_tiles(check), room)
+    names = zone_names(replica.group for replica in check.replicas)
+    width = max(len(replica.name) for replica in check.replicas)
+    reasons = check.judgement.reasons if check.judgement else {}
+    left = room.width - _NAMED - width
+    columns = max(_LEAST, left - max(map(len, reasons.values())) - 2 if reasons else left)
+    past = min(columns, max(len(_CHECKS), *map(len, found.values())))
+    lines: list[Spans] = [((f"      {_title(check.noun):<{width}}  AZ          Keys  {_CHECKS}", TextRole.MUTED),)]
+    for number, replica in enumerate(check.replicas, 1):
+        mark, marks = replica_mark(replica.name, check), found.get(replica.name, "")[-columns:]
+        well = marks.strip("▁ ") == ""
+        lines.append(
+            (
+                (f" {number:02} ", TextRole.MUTED),
+                sign(mark),
+                (f" {replica.name:<{width}}", role(mark) if rank(mark) <= rank(Mark.PENDING) else TextRole.PLAIN),
+                (f"  {names[replica.group]:<4}", TextRole.MUTED),
+                (f"  {key_count(check, replica.name):>10}  ", TextRole.PLAIN),
+                (f"{marks:<{past}}", TextRole.MUTED if well else TextRole.WARN),
+                (f"  {reasons.get(replica.name, '')}", TextRole.PLAIN),
+            )
+        )
+    return lines
+
+
+_FEW = 4
+"""Largest number of replicas shown by name; of more, only the numbers are shown."""
+_WORD = 11
+_TIE = "\N{NO-BREAK SPACE}"
+"""Stands between a replica's number and name, so that a line break does not separate them."""
+
+Held = tuple[Key, ...]
+
+
+def _title(noun: str) -> str:
+    return noun[:1].upper() + noun[1:]
+
+
+def key_title(row: ComparedKey) -> str:
+    """Return name, class, type and id of a key in one line."""
+    identity = row.identity
+    return f"{identity}  {identity.object_class} {row.algorithm}  id {identity.key_id.hex() or 'none'}"
+
+
+def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: bool = False) -> list[Spans]:
+    """Show a line for each group of replicas that hold the same, worst first.
+
+    `whole` names all replicas of large groups.
+    """
+    judgement = check.judgement
+    if judgement is None:
+        return []
+    held = _held(row, judgement)
+    usual = frozenset.intersection(*(key.attributes for keys in held for key in keys))
+    numbers = {replica.name: number for number, replica in enumerate(check.replicas, 1)}
+    seen = [
+        (cell, held[index], numbers[reading.replica.name])
+        for index, (cell, reading) in enumerate(zip(row.cells, judgement.report.readings, strict=True))
+    ]
+    groups = [
+        (cell, _print(keys, usual), [number for *_, number in members])
+        for (cell, keys), members in groupby(sorted(seen, key=_order), key=lambda one: one[:2])
+    ]
+    margin = max(len(shown) for _, shown, _ in groups) + 2
+    return [
+        line
+        for cell, shown, group in groups
+        for line in _lines(cell, shown.ljust(margin), _who(group, check, whole=whole), width)
+    ]
+
+
+def _who(group: Sequence[int], check: SyncCheck, *, whole: bool) -> str:
+    return _named(group, check) if whole or len(group) <= _FEW else _numbered(group, check.noun)
+
+
+def _named(group: Sequence[int], check: SyncCheck) -> str:
+    """Return the numbers and names of the replicas."""
+    return ", ".join(f"{number:02}{_TIE}{check.replicas[number - 1].name}" for number in group)
+
+
+def _numbered(group: Sequence[int], noun: str) -> str:
+    """Return the count of the replicas, and their numbers as ranges."""
+    runs: list[list[int]] = []
+    for number in group:
+        if runs and number == runs[-1][-1] + 1:
+            runs[-1].append(number)
+        else:
+            runs.append([number])
+    ranges = (f"{run[0]:02}" if len(run) == 1 else f"{run[0]:02}–{run[-1]:02}" for run in runs)
+    return f"{len(group)} {noun}s: {', '.join(ranges)}"
+
+
+def _held(row: ComparedKey, judgement: CheckSummary) -> Sequence[Held]:
+    """Return what each replica holds. If all agree, the report keeps nothing, so the first listing is used for all."""
+    if row.holdings:
+        return row.holdings
+    keys = judgement.listed.get(row.identity, ())
+    return [() if cell is Cell.UNREADABLE else keys for cell in row.cells]
+
+
+def _order(seen: tuple[Cell, Held, int]) -> tuple[int, str, int]:
+    cell, held, number = seen
+    return rank(_MARKS[cell]), repr(held), number
+
+
+def _lines(cell: Cell, shown: str, replicas: str, width: int) -> Iterable[Spans]:
+    """Show symbol, word, fingerprint and replicas."""
+    mark = _MARKS[cell]
+    word = f" {_WORDS.get(cell, cell):<{_WORD}}"
+    room = max(20, width - 3 - len(word) - len(shown))
+    first, *more = (line.replace(_TIE, " ") for line in wrap(replicas, room, break_on_hyphens=False) or [""])
+    yield (" ", TextRole.PLAIN), sign(mark), (word, role(mark)), (shown, TextRole.MUTED), (first, TextRole.PLAIN)
+    margin = " " * (2 + len(word) + len(shown))
+    yield from (((margin + line, TextRole.PLAIN),) for line in more)
+
+
+def _print(held: Held, usual: frozenset[str]) -> str:
+    """Return the fingerprint, its source, and attributes that not every replica has."""
+    if not held:
+        return ""
+    prints = "+".join(key.material.digest[:8].hex() if key.material else "–" for key in held)
+    origins = "+".join(dict.fromkeys(key.material.kind if key.material else "no fingerprint" for key in held))
+    odd = sorted({name for key in held for name in key.attributes} - usual)
+    return " ".join((prints, origins, *(f"+{name}" for name in odd)))
+
+
+_FIXED = 20 + 12 + 6 + 4
+"""Least width of the columns before the replicas."""
+_PITCHES = (17, 13, 9, 3)
+"""Widths of a replica's column, from wide to narrow; else 1."""
+_NAME_FROM_WIDTH = 9
+"""From this width on, the heading shows the replica's name."""
+
+
+Line = ComparedKey | AgreeingKeys
+"""One key, or a group of keys that agree."""
+
+_ABSENT = (Cell.MISSING, Cell.UNREADABLE, None)
+"""Results that do not count as a copy; None means no answer yet."""
+
+
+def matrix_rows(check: SyncCheck, *, unfolded: bool) -> Sequence[Line]:
+    """Return the rows, worst first. Keys that agree are combined unless `unfolded`."""
+    judgement = check.judgement
+    if judgement is None:
+        return ()
+    return judgement.report.rows if unfolded else (*judgement.different, *judgement.agreements)
+
+
+def row_identity(line: Line) -> Hashable:
+    """Identify a row in the next check."""
+    return line.identity if isinstance(line, ComparedKey) else AgreeingKeys
+
+
+def matrix_columns(check: SyncCheck, width: int) -> tuple[TableColumn[Line], ...]:
+    """Return the columns for this width."""
+    groups = _groups(check.replicas)
+    pitch = _pitch(len(check.replicas), len(groups), width)
+    names = zone_names(replica.group for replica in check.replicas)
+    indexes = _indexes(check)
+    return (
+        TableColumn(heading=("KEY",), text=_name, draw=_key, width=20, grows=True),
+        TableColumn(heading=("TYPE",), text=_type, role=TextRole.MUTED, width=12),
+        TableColumn(heading=("STATE",), text=_state, role=TextRole.MUTED, width=11, from_width=110),
+        TableColumn(heading=("COPIES",), text=lambda line: _copies(line, indexes), width=6, align_right=True),
+        *(_replica_column(members, indexes, names[members[0][1].group], pitch) for members in groups),
+    )
+
+
+def _groups(replicas: Sequence[Replica]) -> list[list[tuple[int, Replica]]]:
+    """Return the numbered replicas of each zone."""
+    numbered = enumerate(replicas)
+    return [list(members) for _, members in groupby(numbered, key=lambda numbered: numbered[1].group)]
+
+
+def _indexes(check: SyncCheck) -> tuple[int | None, ...]:
+    """Return each replica's position in the report, or None if it has not answered."""
+    names = [reading.replica.name for reading in check.report.readings] if check.report else []
+    return tuple(names.index(replica.name) if replica.name in names else None for replica in check.replicas)
+
+
+def _pitch(replicas: int, groups: int, width: int) -> int:
+    room = (width - _FIXED - groups - 12 * (width >= 110)) // max(1, replicas)
+    return next((pitch for pitch in _PITCHES if pitch <= room), 1)
+
+
+def _replica_column(
+    members: Sequence[tuple[int, Replica]], indexes: Sequence[int | None], zone: str, pitch: int
+) -> TableColumn[Line]:
+    """Return the column for the replicas of one zone."""
+    mine = tuple(indexes[number] for number, _ in members)
+    numbers = [f"{number + 1:02}" for number, _ in members]
+    if pitch >= _NAME_FROM_WIDTH:
+        below = tuple(
+            "".join(text.ljust(pitch) for text in texts)
+            for texts in (numbers, [shortened(replica.name, pitch - 1) for _, replica in members])
+        )
+    elif pitch > 1:
+        below = ("".join(number.ljust(pitch) for number in numbers),)
+    else:
+        below = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
+    width = pitch * len(members)
+    title = f"AZ {zone}" if len(zone) + 3 <= width and len(zone) <= 2 else zone
+    return TableColumn(
+        heading=(title, *below),
+        text=lambda _: "",
+        draw=lambda line: _drawn(_cells(line, mine), pitch),
+        width=width,
+        sortable=False,
+        saved=lambda line: {
+            replica.name: str(cell or "asked") for (_, replica), cell in zip(members, _cells(line, mine), strict=True)
+        },
+    )
+
+
+def _cells(line: Line, indexes: tuple[int | None, ...]) -> tuple[Cell | None, ...]:
+    cells = line.cells
+    return tuple(None if index is None else cells[index] for index in indexes)
+
+
+@lru_cache(maxsize=4096)
+def _drawn(cells: tuple[Cell | None, ...], pitch: int) -> Spans:
+    """Draw the symbols; without space between them, equal neighbours are drawn together."""
+    marks = [Mark.PENDING if cell is None else _MARKS[cell] for cell in cells]
+    if pitch == 1:
+        return tuple((mark.glyph * len(list(run)), role(mark)) for mark, run in groupby(marks))
+    return tuple(span for mark in marks for span in (sign(mark), (" " * (pitch - 1), TextRole.PLAIN)))
+
+
+def _name(line: Line) -> str:
+    return str(line.identity) if isinstance(line, ComparedKey) else _agreeing(line)
+
+
+def _agreeing(keys: AgreeingKeys) -> str:
+    return f"{counted(keys.count, 'key')} {'agrees' if keys.count == 1 else 'agree'}"
+
+
+def _key(line: Line) -> Spans:
+    mark = _MARKS[line.worst]
+    return sign(mark), (f" {_name(line)}", TextRole.STRONG if is_problem(mark) else TextRole.PLAIN)
+
+
+def _type(line: Line) -> str:
+    return line.algorithm if isinstance(line, ComparedKey) else ""
+
+
+def _state(line: Line) -> str:
+    return _WORDS.get(line.worst, line.worst) if isinstance(line, ComparedKey) else ""
+
+
+def _copies(line: Line, indexes: tuple[int | None, ...]) -> str:
+    """Return the number of copies and of replicas."""
+    return f"{_count_copies(_cells(line, indexes))}/{len(indexes)}"
+
+
+@lru_cache(maxsize=4096)
+def _count_copies(cells: tuple[Cell | None, ...]) -> int:
+    """Count the copies; unreadable replicas do not count."""
+    return sum(cell not in _ABSENT for cell in cells)

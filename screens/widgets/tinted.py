@@ -1,0 +1,39 @@
+"""A detail pane in which single lines have a tinted background."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import ClassVar
+
+from hsmctl.screens.widgets.column import fit_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole
+from textual.strip import Strip
+
+_TINTS = {
+    ("", TextRole.GOOD): "tint--good",
+    ("", TextRole.WARN): "tint--warn",
+    ("", TextRole.BAD): "tint--bad",
+    ("", TextRole.ACCENT): "tint--command",
+}
+"""The component class of a line, by the empty span that it begins with."""
+
+
+def tinted(lines: Iterable[Spans], tone: TextRole) -> list[Spans]:
+    """Give lines the background that belongs to a role."""
+    return [(("", tone), *line) for line in lines]
+
+
+class TintedDetail(Detail):
+    """Draws the lines made by `tinted`. A widget for each block would need a layout whenever the cursor moves."""
+
+    COMPONENT_CLASSES: ClassVar[set[str]] = set(_TINTS.values())
+
+    def render_line(self, y: int) -> Strip:
+        """Draw one line; its first column is never tinted."""
+        lines, width = self._made(self.size), self.size.width
+        tint = _TINTS.get(lines[y][0]) if y < len(lines) and lines[y] else None
+        if tint is None or self.text_selection is not None:
+            return super().render_line(y)
+        line = self._brush.strip(fit_spans(lines[y], width), width, tint).crop(1)
+        return Strip.join((self._brush.strip((SPACE,), 1), line)).apply_offsets(0, y)
