@@ -130,13 +130,15 @@ class SyncDiff:
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
 )
 def diff_sync(session: Session, first: str, second: str, deadline: float, *, deep: bool, yes: bool) -> int:
-    """Compare the keys of two replicas, tokens or clusters.
+    """Compare the keys of two clusters, HSMs or tokens.
 
     Without --deep, keys are compared by public values and check values. A key without them, or with check values of
     two vendors, counts as not compared. With --deep each key signs, encrypts or decrypts a random number.
 
     Two clusters are also compared by type, mode, backups and CA (from AWS), and by users, quorum values and trust
     anchors (from a client host). If something cannot be read, it is unknown and the result is incomplete.
+
+    For the HSMs of one cluster use `sync check`.
     """
     names = (session.place(first), session.place(second))
     command = shlex.join(("sync", "diff", first, second))

@@ -56,12 +56,12 @@ class SyncEvidence:
     help="File to write. It must not exist.",
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
-@click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="Evidence, as in sync check.")
+@click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
 @timeout_option("10s", show_default="10s; 3m if a client host is asked")
 def evidence_sync(
     session: Session, cluster: str | None, file: Path, via: str | None, deadline: float, *, with_names: bool
 ) -> int:
-    """Write a file for AWS Support: which keys differ on which HSM, the state of the cluster, and earlier checks.
+    """Write a file for an AWS Support case: differing keys, cluster state and earlier checks.
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """

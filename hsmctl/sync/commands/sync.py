@@ -39,7 +39,7 @@ from hsmctl.sync.rules.comparison import Report
     type=Completed("replica"),
     metavar="NAME|NAME=ADDRESS",
     multiple=True,
-    help="Compare only this HSM, token, cluster or token address. Repeatable.",
+    help="Compare only this HSM, token, cluster or token address. Can be repeated.",
 )
 @click.option(
     "--via",
@@ -51,18 +51,32 @@ from hsmctl.sync.rules.comparison import Report
     "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
 )
 @timeout_option("10s", show_default="10s; 3m if a client host is asked")
-@click.option("--deep", is_flag=True, help="Prove each key by using it once.")
+@click.option("--deep", is_flag=True, help="Verify each key cryptographically by using it once.")
 @click.option(
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
 )
-@click.option("--require", cls=Rare, type=click.Choice(["proved"]), help="Exit 6 if keys agree but are not all proved.")
-@click.option("--require-scope", cls=Rare, type=click.Choice(["full"]), help="Exit 6 if some objects were not visible.")
-@click.option("--min-copies", cls=Rare, type=click.IntRange(min=1), help="Exit 1 if a key is on fewer replicas.")
 @click.option(
-    "--baseline", "then", cls=Rare, metavar="FILE", type=click.Path(path_type=Path), help="Also compare with this file."
+    "--require", cls=Rare, type=click.Choice(["proved"]), help="Exit 6 unless every key was verified cryptographically."
+)
+@click.option("--require-scope", cls=Rare, type=click.Choice(["full"]), help="Exit 6 if some objects were not visible.")
+@click.option(
+    "--min-copies", cls=Rare, type=click.IntRange(min=1), help="Exit 1 if a key is on fewer HSMs or tokens than this."
 )
 @click.option(
-    "--save-baseline", "keep", cls=Rare, metavar="FILE", type=OutputPath(BASELINE_FILE), help="Save the keys to a file."
+    "--baseline",
+    "then",
+    cls=Rare,
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Also compare with the keys in this file of --save-baseline.",
+)
+@click.option(
+    "--save-baseline",
+    "keep",
+    cls=Rare,
+    metavar="FILE",
+    type=OutputPath(BASELINE_FILE),
+    help="Save the list of keys to this file, for --baseline.",
 )
 def check_sync(
     session: Session,
@@ -80,14 +94,16 @@ def check_sync(
     deep: bool,
     yes: bool,
 ) -> int:
-    """Check whether all HSMs hold the same keys, and list those that differ.
+    """Check that all HSMs hold the same keys, and list the keys that differ.
 
     The HSMs of a real cluster cannot be asked one by one. The check uses AWS's counts per HSM, the users, quorum values
     and trust anchors that a client host reports, and the keys that the crypto user sees. Its grade is "reported". A lab
     is checked in the same way; --via lab-node compares its HSMs one by one.
 
     Without --deep, keys are compared by the attributes and check values that HSMs report. With --deep each key signs,
-    encrypts or decrypts a random number, which proves it. HSMs log each use and may count it.
+    encrypts or decrypts a random number, which verifies it. HSMs log each use and may count it.
+
+    To compare two clusters or tokens use `sync diff`, to check continuously `sync watch`.
     """
     replicas = any((names, deep, require, min_copies, then, keep))
     wanted = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=replicas)
@@ -126,7 +142,7 @@ _MODULES = {
 }
 noun = Noun(
     "sync",
-    "Compare keys, users and policies across HSMs.",
+    "Compare keys, users and policies across HSMs, and repair them.",
     check_sync,
     later={verb: f"hsmctl.sync.commands.{module}" for verb, module in _MODULES.items()},
 )

@@ -102,9 +102,9 @@ class ChangeRow:
     type=Completed("replica"),
     metavar="NAME",
     multiple=True,
-    help="Watch only this replica, as in sync check. Repeatable.",
+    help="Watch only this HSM or token, as in sync check. Can be repeated.",
 )
-@click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="Evidence, as in sync check.")
+@click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time from one check to the next.")
 @timeout_option("10s", "Time limit for each check.")
 @click.option(
@@ -119,9 +119,9 @@ def watch_sync(
     deadline: float,
     count: int | None,
 ) -> int:
-    """Check repeatedly and write one line for each change.
+    """Repeat `sync check`, and print one line whenever the result changes.
 
-    A real cluster is checked as by sync check; of a lab or of tokens, every replica is read, unless --via chooses other
+    A real cluster is checked as by sync check; every HSM of a lab and every token is read, unless --via chooses other
     evidence. The lines are JSON unless -o is given. Ctrl-C stops it.
     """
     if "output" not in session.typed and session.out.query is None:
