@@ -32,6 +32,8 @@ class Permission:
     stale_ids: tuple[str, ...]
     """The groups it names across a deleted peering."""
     unread_lists: tuple[str, ...]
+    sources: tuple[tuple[str, tuple[Cidr, ...]], ...] = ()
+    """Each address range and prefix list as the rule names it, with its addresses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +43,8 @@ class SecurityGroup:
     id: str
     ingress: tuple[Permission, ...]
     egress: tuple[Permission, ...]
+    udp_ingress: bool = False
+    """Whether an inbound rule opens UDP ports."""
 
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> SecurityGroup:
@@ -49,6 +53,7 @@ class SecurityGroup:
             id=row.need("GroupId"),
             ingress=tuple(_read_permissions(row, "IpPermissions", lists)),
             egress=tuple(_read_permissions(row, "IpPermissionsEgress", lists)),
+            udp_ingress=any(each.text("IpProtocol").lower() in ("udp", "17") for each in row.rows("IpPermissions")),
         )
 
 
@@ -221,6 +226,7 @@ def _read_permissions(row: Row, key: str, lists: PrefixLists) -> Iterator[Permis
             group_ids=frozenset(pair.need("GroupId") for pair in pairs) - frozenset(stale),
             stale_ids=stale,
             unread_lists=tuple(name for name in names if name not in lists),
+            sources=(*((str(cidr), (cidr,)) for cidr in cidrs), *((name, lists.get(name, ())) for name in names)),
         )
 
 

@@ -23,23 +23,25 @@ class AwsVpcSettings(Service):
             row["SubnetId"]: SubnetSettings(
                 free_addresses=row["AvailableIpAddressCount"],
                 gives_public_addresses=bool(row.get("MapPublicIpOnLaunch")),
+                owner=row.get("OwnerId", ""),
             )
             for row in rows
             if "AvailableIpAddressCount" in row
         }
 
     def flow_logs(self) -> frozenset[str]:
-        """The VPCs, subnets and interfaces with a flow log that is delivered."""
+        """The VPCs, subnets and interfaces with a flow log of accepted connections that is delivered."""
         with translated("ec2:DescribeFlowLogs"):
             rows = [row for page in pages(self._ec2.describe_flow_logs) for row in page["FlowLogs"]]
-        return frozenset(row["ResourceId"] for row in rows if row.get("DeliverLogsStatus") != "FAILED")
+        delivered = (row for row in rows if row.get("DeliverLogsStatus") != "FAILED")
+        return frozenset(row["ResourceId"] for row in delivered if row.get("TrafficType") != "REJECT")
 
     def api_endpoints(self) -> frozenset[str]:
-        """The VPCs with an endpoint for CloudHSM's API."""
+        """The VPCs with an endpoint for CloudHSM's API that clients find under the usual name."""
         with translated("ec2:DescribeVpcEndpoints"):
             rows = [row for page in pages(self._ec2.describe_vpc_endpoints) for row in page["VpcEndpoints"]]
-        ready = (row for row in rows if row.get("State", "").lower() == "available")
-        return frozenset(row["VpcId"] for row in ready if row.get("ServiceName", "").endswith(".cloudhsmv2"))
+        ready = (row for row in rows if row.get("State", "").lower() == "available" and row.get("PrivateDnsEnabled", True))
+        return frozenset(row["VpcId"] for row in ready if ".cloudhsmv2" in row.get("ServiceName", ""))
 
     @cached_property
     def _ec2(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs

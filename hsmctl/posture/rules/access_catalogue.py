@@ -21,7 +21,7 @@ _NETWORK = (
         _HIGH,
         "HSMs are in subnets without a route to the internet",
         "a wrong rule in a security group would be enough to expose the HSMs",
-        "aws ec2 describe-route-tables",
+        "",
         "CloudHSM user guide, best practices for cluster management; AWS FSBP EC2.15",
     ),
     rule(
@@ -45,7 +45,7 @@ _NETWORK = (
         _MEDIUM,
         "flow logs record connections to the HSMs",
         "it cannot be found out which hosts connected",
-        "aws ec2 create-flow-logs",
+        "",
         "AWS FSBP EC2.6; CIS AWS 4.7 (v6.0); NIST SP 800-53 AU-12",
     ),
     rule(
@@ -53,7 +53,7 @@ _NETWORK = (
         _LOW,
         "the VPC has an endpoint for CloudHSM's API",
         "clients need the internet to look up the HSMs' addresses",
-        "aws ec2 create-vpc-endpoint",
+        "",
         "CloudHSM user guide, VPC endpoints; NIST SP 800-53 AC-4",
     ),
     rule(
@@ -61,7 +61,7 @@ _NETWORK = (
         _MEDIUM,
         "every subnet has two free addresses and assigns no public ones",
         "new HSMs and KMS need an address; a host with a public address is exposed",
-        "aws ec2 describe-subnets",
+        "",
         "KMS developer guide, AWS CloudHSM key stores; AWS FSBP EC2.15",
     ),
 )
@@ -121,7 +121,7 @@ _USERS = (
         _HIGH,
         "changes of users and of quorum values need the approval of at least two admins",
         "one person alone can create users and reset passwords",
-        "hsmctl quorum set user 2",
+        "",
         "CloudHSM user guide, quorum authentication; PCI DSS 3.7.6; NIST SP 800-53 AC-5",
     ),
     rule(
@@ -129,15 +129,15 @@ _USERS = (
         _HIGH,
         "there is at least one approver more than the largest quorum value",
         "if one approver is lost, no change of users is possible again",
-        "hsmctl quorum register NAME --cluster CLUSTER",
+        "",
         "CloudHSM user guide, best practices for HSM users",
     ),
     rule(
         "US-04",
         _HIGH,
-        "admins log in with a second factor",
+        "admins log in with MFA",
         "a stolen password is enough to manage all users",
-        "hsmctl user mfa enrol NAME --key FILE",
+        "",
         "CloudHSM user guide, MFA for users; NIST SP 800-53 IA-2(1); PCI DSS 8.4",
     ),
     rule(
@@ -145,7 +145,7 @@ _USERS = (
         _MEDIUM,
         "no user is locked",
         "somebody guessed passwords, or a program has a wrong one",
-        "hsmctl user unlock NAME",
+        "",
         "NIST SP 800-53 AC-2(3), AC-7",
     ),
     rule(

@@ -12,8 +12,7 @@ ACCOUNT_RULES = (
         _CRITICAL,
         "a CloudTrail trail records the region's management events",
         "after 90 days nobody can say who changed or deleted a cluster",
-        "aws cloudtrail create-trail --name NAME --s3-bucket-name BUCKET --is-multi-region-trail "
-        "--enable-log-file-validation; aws cloudtrail start-logging --name NAME",
+        "",
         "CIS AWS 4.1 (v6.0); AWS FSBP CloudTrail.1; PCI DSS 10.2",
     ),
     rule(
@@ -21,7 +20,7 @@ ACCOUNT_RULES = (
         _MEDIUM,
         "the trail's files are signed, so that changes to them show",
         "somebody who covers traces can edit the files",
-        "aws cloudtrail update-trail --name NAME --enable-log-file-validation",
+        "",
         "CIS AWS 4.2 (v6.0); AWS FSBP CloudTrail.4",
     ),
     rule(
@@ -29,7 +28,7 @@ ACCOUNT_RULES = (
         _MEDIUM,
         "the trail's files are kept for at least a year",
         "what happened earlier cannot be found out",
-        "aws s3api put-bucket-lifecycle-configuration --bucket BUCKET",
+        "",
         "PCI DSS 10.5.1; NIST SP 800-53 AU-11",
     ),
     rule(
@@ -37,7 +36,7 @@ ACCOUNT_RULES = (
         _HIGH,
         "every HSM writes an audit log",
         "nobody can say who used or changed keys and users",
-        "aws iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com",
+        "",
         "CloudHSM user guide, audit logs; PCI DSS 10.2; NIST SP 800-53 AU-12",
     ),
     rule(
@@ -45,7 +44,7 @@ ACCOUNT_RULES = (
         _MEDIUM,
         "audit logs are kept for at least a year",
         "what happened earlier cannot be found out",
-        "aws logs put-retention-policy --log-group-name /aws/cloudhsm/CLUSTER --retention-in-days 400",
+        "",
         "PCI DSS 10.5.1; NIST SP 800-53 AU-11; AWS FSBP CloudWatch.16",
     ),
     rule(
@@ -53,9 +52,7 @@ ACCOUNT_RULES = (
         _HIGH,
         "an alarm reports an unhealthy HSM",
         "nobody notices the loss of an HSM until the last one fails",
-        "aws cloudwatch put-metric-alarm --alarm-name NAME --namespace AWS/CloudHSM --metric-name HsmUnhealthy "
-        "--dimensions Name=ClusterId,Value=CLUSTER --statistic Maximum --period 300 --evaluation-periods 1 "
-        "--threshold 1 --comparison-operator GreaterThanOrEqualToThreshold --alarm-actions TOPIC",
+        "",
         "CloudHSM user guide, CloudWatch metrics; NIST SP 800-53 SI-4(5)",
     ),
     rule(
@@ -63,9 +60,7 @@ ACCOUNT_RULES = (
         _MEDIUM,
         "alarms watch the numbers of keys, sessions and users",
         "a limit is noticed only when requests fail",
-        "aws cloudwatch put-metric-alarm --alarm-name NAME --namespace AWS/CloudHSM --metric-name METRIC "
-        "--dimensions Name=ClusterId,Value=CLUSTER --statistic Maximum --period 300 --evaluation-periods 1 "
-        "--threshold NUMBER --comparison-operator OPERATOR --alarm-actions TOPIC",
+        "",
         "CloudHSM user guide, best practices for monitoring",
     ),
     rule(
@@ -73,9 +68,7 @@ ACCOUNT_RULES = (
         _MEDIUM,
         "the deletion of a cluster, HSM or backup is reported",
         "a deleted backup can be restored for 7 days only",
-        "aws events put-rule --name cloudhsm-deletions --event-pattern "
-        """'{"source":["aws.cloudhsm"],"detail":{"eventName":["DeleteBackup","DeleteCluster","DeleteHsm"]}}'; """
-        "aws events put-targets --rule cloudhsm-deletions --targets Id=1,Arn=TOPIC",
+        "",
         "NIST SP 800-53 AU-6(1), SI-4(5)",
     ),
     rule(
@@ -91,7 +84,7 @@ ACCOUNT_RULES = (
         _LOW,
         "the trail's files are encrypted with a KMS key",
         "access to the bucket is enough to read them",
-        "aws cloudtrail update-trail --name NAME --kms-key-id KEY",
+        "",
         "AWS FSBP CloudTrail.2",
     ),
 )

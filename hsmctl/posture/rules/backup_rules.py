@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
+from os.path import commonprefix
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted
+from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import BackupCopies, BackupSharing, ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 
@@ -36,29 +38,42 @@ def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
         yield kept(f"{newest.backup_id} is a copy of a backup from {newest.created:%Y-%m-%d}")
     elif found.unread:
         yield _unread(found)
+    elif found.denied and not found.regions:
+        yield not_applicable("the organization's service control policies deny all other regions")
     else:
         says = (
             f"the newest copy is of a backup from {newest.created:%Y-%m-%d}" if newest else "no other region has a copy"
         )
-        newer = next(iter(facts.sharing.value.accounts), "") if isinstance(facts.sharing, Ok) else ""
-        yield broken(says, fix=f"hsmctl backup copy {newer} --to REGION" if newer else "")
+        yield broken(says, fix=_copy_command(found, newest, facts))
+    yield from _denied(found)
 
 
-def sharing(found: BackupSharing, _: ClusterFacts) -> Iterator[Observation]:
+def _copy_command(found: BackupCopies, last: Backup | None, facts: ClusterFacts) -> str:
+    """Copy the newest backup to the region of the last copy, or to one in the same part of the world."""
+    known = facts.backups.value if isinstance(facts.backups, Ok) else ()
+    ready, here = newest_first(known, facts.cluster, BackupState.READY), facts.cluster.region
+    near = (each for each in sorted(found.regions) if each.split("-")[0] == here.split("-")[0])
+    region = max(near, key=lambda each: len(commonprefix([each, here])), default="REGION")
+    return f"hsmctl backup copy {ready[0].backup_id} --to {(last and _region(last)) or region}" if ready else ""
+
+
+def sharing(found: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]:
     """BK-04."""
+    region = facts.cluster.region
+
+    def fix(backup: str, account: str) -> str:
+        if account.isdigit():
+            return f"hsmctl backup unshare {backup} --with {account}"
+        resource = arn("cloudhsm", region, facts.account, f"backup/{backup}")
+        return aws(region, f"cloudhsmv2 delete-resource-policy --resource-arn {resource}")
+
     shared = (
-        broken(
-            f"{backup} is shared with {account}",
-            about=account,
-            fix=f"hsmctl backup unshare {backup} --with {account}",
-        )
+        broken(f"{backup} is shared with {account}", account, fix(backup, account))
         for backup, accounts in found.accounts.items()
         for account in accounts
+        if account != facts.account
     )
-    scope = (
-        f"the newest {len(found.accounts)} of {found.total} backups are" if found.accounts else "there are no backups"
-    )
-    return or_kept(shared, f"{scope} shared with no other account" if found.accounts else scope)
+    return or_kept(shared, f"{counted(len(found.accounts), 'backup')} in {region}, none shared with another account")
 
 
 def deleted_early(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
@@ -89,11 +104,14 @@ def old_copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation
     """BK-07: the retention period does not apply to copies."""
     mine = _copies_of(found, facts.cluster)
     old = [each for each in mine if each.created and facts.at - each.created > _LONGEST_RETENTION]
-    yield from (broken(f"{each.backup_id} is from {each.created:%Y-%m-%d}", each.backup_id) for each in old)
+    for each in old:
+        fix = f"hsmctl --region {_region(each)} backup list"
+        yield broken(f"{each.backup_id} in {_region(each)} is from {each.created:%Y-%m-%d}", each.backup_id, fix)
     if found.unread:
         yield _unread(found)
     elif not old:
         yield kept(f"{counted(len(mine), 'backup')} in other regions, none older than {_LONGEST_RETENTION.days} days")
+    yield from _denied(found)
 
 
 def pending_early(backups: Sequence[Backup], cluster: Cluster, now: datetime) -> list[Backup]:
@@ -112,6 +130,15 @@ def newest_first(backups: Sequence[Backup], cluster: Cluster, state: BackupState
 def _copies_of(found: BackupCopies, cluster: Cluster) -> list[Backup]:
     ready = (each for each in found.copies if each.state is BackupState.READY and each.created)
     return [each for each in ready if each.source_cluster == cluster.cluster_id]
+
+
+def _region(backup: Backup) -> str:
+    return "".join(backup.arn.split(":")[3:4])
+
+
+def _denied(found: BackupCopies) -> Iterator[Observation]:
+    if found.denied and found.regions:
+        yield not_applicable(f"the organization's service control policies deny {', '.join(sorted(found.denied))}")
 
 
 def _unread(found: BackupCopies) -> Observation:

@@ -92,7 +92,7 @@ _AVAILABILITY = (
         _LOW,
         "tags name the cluster's owner and environment",
         "in an incident it is unclear whom to call",
-        "hsmctl cluster tag CLUSTER owner=NAME environment=NAME",
+        "",
         "NIST SP 800-53 CM-8",
     ),
 )
@@ -118,7 +118,7 @@ _BACKUP = (
         _HIGH,
         "another region has a copy of a backup from the last 30 days",
         "the loss of the region is the loss of all keys",
-        "hsmctl backup copy BACKUP --to REGION",
+        "hsmctl backup list CLUSTER",
         "CloudHSM user guide, copying backups; NIST SP 800-53 CP-9(3)",
     ),
     rule(
@@ -126,7 +126,7 @@ _BACKUP = (
         _HIGH,
         "no backup is shared with another account",
         "that account can create a cluster with all keys and users",
-        "hsmctl backup unshare BACKUP --with ACCOUNT",
+        "",
         "CloudHSM user guide, sharing backups; NIST SP 800-53 AC-3",
     ),
     rule(
@@ -134,7 +134,7 @@ _BACKUP = (
         _HIGH,
         "no backup is deleted before the end of its retention period",
         "after 7 days it cannot be restored",
-        "hsmctl backup restore BACKUP",
+        "",
         "CloudHSM user guide, backups; NIST SP 800-53 CP-9",
     ),
     rule(
@@ -142,7 +142,7 @@ _BACKUP = (
         _LOW,
         "one backup never expires",
         "a key that was deleted before the retention period cannot be recovered",
-        "hsmctl backup retain BACKUP",
+        "",
         "CloudHSM user guide, backup retention",
     ),
     rule(
@@ -150,7 +150,7 @@ _BACKUP = (
         _LOW,
         "no copy in another region is older than the longest retention period",
         "copies never expire, and still contain keys that were deleted",
-        "hsmctl --region REGION backup list",
+        "",
         "NIST SP 800-57 part 1, 8.3.4",
     ),
 )

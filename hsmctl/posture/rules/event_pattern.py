@@ -1,38 +1,90 @@
-"""Which deletions in CloudHSM a pattern of EventBridge or of a metric filter matches."""
+"""Which deletions in CloudHSM a pattern of EventBridge or of a metric filter matches.
+
+It must match whoever deletes: a condition on the caller, or one that is not understood, matches nothing.
+"""
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
-from hsmctl.posture.rules.log_rules import DELETIONS
-
+DELETIONS = frozenset({"DeleteBackup", "DeleteCluster", "DeleteHsm"})
 _FORMS = {"prefix": "{}*", "suffix": "*{}", "wildcard": "{}"}
+_ERRORS = ("errorCode", "errorMessage")
+_COMPARISON = re.compile(r'\$\.([\w.\[\]]+)\s*(?:(!?=)\s*(?:"([^"]*)"|([^\s()&|]+))|(NOT EXISTS))')
+_REDUCTIONS = (("[(]([01])[)]", r"\1"), ("1&&1", "1"), ("[01]&&[01]", "0"))
+_OR = re.compile(r"(?<!&)[01](?:\|\|[01])+(?![&|])")
 
 
-def matched_by_rule(pattern: Mapping[str, Any]) -> frozenset[str]:
-    """The deletions that an event pattern matches; one with conditions on other fields counts as matching none."""
-    return frozenset(name for name in DELETIONS if pattern and _matches(pattern, _event(name)))
+def matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> frozenset[str]:
+    """The deletions that an event pattern matches."""
+    envelope = {"source": "aws.cloudhsm", "detail-type": "AWS API Call via CloudTrail"}
+    events = ({**envelope, "account": account, "region": region, "detail": each} for each in _records(account, region))
+    return frozenset(name for name, event in zip(DELETIONS, events, strict=True) if pattern and _matches(pattern, event))
 
 
-def matched_by_filter(pattern: str) -> frozenset[str]:
-    """The deletions that a metric filter names, unless it names only other services."""
-    sources, names = (re.findall(rf'\$\.{field}\s*=\s*"?([\w.*]+)', pattern) for field in ("eventSource", "eventName"))
-    if not (sources or names) or not any(fnmatchcase("cloudhsm.amazonaws.com", each) for each in sources or ["*"]):
-        return frozenset()
-    return frozenset(name for name in DELETIONS if any(fnmatchcase(name, each) for each in names or ["*"]))
+def matched_by_filter(pattern: str, account: str, region: str) -> frozenset[str]:
+    """The deletions that a metric filter matches; an empty one counts every event, and so reports nothing."""
+    pattern = pattern.strip()
+    matches = _matches_json if pattern.startswith("{") else _matches_terms
+    return frozenset(each["eventName"] for each in _records(account, region) if pattern and matches(pattern, each))
 
 
-def _event(name: str) -> Mapping[str, Any]:
-    detail = {"eventSource": "cloudhsm.amazonaws.com", "eventName": name}
-    return {"source": "aws.cloudhsm", "detail-type": "AWS API Call via CloudTrail", "detail": detail}
+def _records(account: str, region: str) -> list[Mapping[str, Any]]:
+    """CloudTrail's records of deletions that succeeded."""
+    kind = {"eventType": "AwsApiCall", "eventCategory": "Management", "readOnly": False, "managementEvent": True}
+    place = {"eventSource": "cloudhsm.amazonaws.com", "awsRegion": region, "recipientAccountId": account}
+    return [{**kind, **place, "eventName": name} for name in DELETIONS]
 
 
-def _matches(pattern: Mapping[str, Any] | Sequence[Any], value: object) -> bool:
-    if isinstance(pattern, Mapping):
-        return isinstance(value, Mapping) and all(_matches(part, value.get(name)) for name, part in pattern.items())
-    forms = (pair for each in pattern if isinstance(each, Mapping) for pair in each.items())
-    wildcards = [_FORMS[form].format(text) for form, text in forms if form in _FORMS]
-    return isinstance(value, str) and (value in pattern or any(fnmatchcase(value, each) for each in wildcards))
+def _matches(pattern: Mapping[str, Any] | Sequence[Any], value: object, field: str = "") -> bool:
+    if not isinstance(pattern, Mapping):
+        return any(_is(each, value, field) for each in pattern)
+    return isinstance(value, Mapping) and all(
+        any(_matches(each, value) for each in part) if name == "$or" else _matches(part, value.get(name), name)
+        for name, part in pattern.items()
+    )
+
+
+def _is(wanted: object, value: object, field: str) -> bool:
+    match wanted:
+        case {"exists": exists}:
+            return field in _ERRORS and not exists if value is None else bool(exists)
+        case {"anything-but": other}:
+            return value is not None and not _matches(other if isinstance(other, list) else [other], value)
+        case {"equals-ignore-case": str(text)}:
+            return str(value).lower() == text.lower()
+        case dict():
+            forms = (_FORMS[form].format(text) for form, text in wanted.items() if form in _FORMS)
+            return isinstance(value, str) and any(fnmatchcase(value, each) for each in forms)
+        case _:
+            return value is not None and wanted == value
+
+
+def _matches_json(pattern: str, record: Mapping[str, Any]) -> bool:
+    """Replace each comparison by 0 or 1, then reduce the expression: parentheses first, && before ||."""
+
+    def compared(found: re.Match[str]) -> str:
+        field, sign, quoted, bare, absent = found.groups()
+        if absent or field not in record:
+            return str(int(bool(absent) and field in _ERRORS))
+        return str(int(fnmatchcase(str(record[field]), quoted or bare or "") == (sign == "=")))
+
+    text, before = "".join(_COMPARISON.sub(compared, pattern[1:-1]).split()), ""
+    while text != before:
+        before = text
+        for old, new in _REDUCTIONS:
+            text = re.sub(old, new, text)
+        text = _OR.sub(lambda found: str(int("1" in found[0])), text)
+    return text == "1"
+
+
+def _matches_terms(pattern: str, record: Mapping[str, Any]) -> bool:
+    """All plain terms and none with `-`; those with `?` count only if there are no others."""
+    text = json.dumps(record)
+    terms = [(sign, term.strip('"') in text) for sign, term in re.findall(r'([?-]?)("[^"]*"|\S+)', pattern)]
+    needed = [found == (sign != "-") for sign, found in terms if sign != "?"]
+    return all(needed) if needed else any(found for _, found in terms)

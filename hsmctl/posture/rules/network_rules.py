@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
+from hsmctl.base.evidence import Ok
+from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
@@ -11,24 +13,24 @@ from hsmctl.net.rules.route import TargetKind
 from hsmctl.net.rules.security_group import SecurityGroup
 from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.facts import ClusterFacts, NetworkAccess
-from hsmctl.posture.rules.observation import Observation, broken, kept, or_kept, unknown
+from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 
-_FIRST_PORT, _LAST_PORT = min(PORTS), max(PORTS)
+_HSM_PORTS = _FIRST_PORT, _LAST_PORT = min(PORTS), max(PORTS)
 _LEAST_FREE = 2
+_AUTHORIZE, _REVOKE = "authorize-security-group-ingress", "revoke-security-group-ingress"
 
 
-def exposure(found: NetworkAccess, _: ClusterFacts) -> Iterator[Observation]:
+def exposure(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """NW-01."""
     for each in found.exposure.opened:
         says = f"{each.source.name} can reach {', '.join(dict.fromkeys(hsm for hsm, _ in each.reaches))}"
         if each.sure:
-            fix = _closing(each, found)
-            yield broken(says, each.source.name, fix and f"{fix}  # first give clients in this range their own rule")
+            yield broken(says, each.source.name, _closing(each, found, facts.cluster.region))
         else:
             yield unknown(f"{each.source.name} may reach the HSMs: a part of its path is unknown", each.source.name)
     for gap in found.exposure.gaps:
         yield unknown(f"{gap.code}: {gap.sentence}", about=gap.code)
-    if not found.exposure.opened and not found.exposure.gaps:
+    if facts.cluster.hsms and not found.exposure.opened and not found.exposure.gaps:
         yield kept("security groups, ACLs and routes let only registered clients through")
 
 
@@ -39,10 +41,11 @@ def internet_routes(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Obser
         table = found.snapshot.table_of(subnet) if subnet else None
         if table is None:
             yield unknown(f"the route table of {subnet_id} could not be read", about=subnet_id)
-        elif any(route.kind is TargetKind.INTERNET for route in table.routes):
-            yield broken(f"{subnet_id} has a route to the internet in {table.id}", about=subnet_id)
+        elif any(route.kind is TargetKind.INTERNET and route.state != "blackhole" for route in table.routes):
+            fix = aws(facts.cluster.region, f"ec2 describe-route-tables --route-table-ids {table.id}")
+            yield _of_own_subnet(broken(f"{subnet_id} has a route to the internet in {table.id}", subnet_id, fix), facts)
         else:
-            yield kept(f"{subnet_id} has no route to the internet")
+            yield kept(f"{subnet_id} has no route to an internet gateway")
 
 
 def own_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
@@ -50,88 +53,123 @@ def own_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation
     return _of_group(found, facts, _missing_rules, f"allows ports {_FIRST_PORT}-{_LAST_PORT} among its members")
 
 
-def _missing_rules(group: SecurityGroup) -> Iterator[Observation]:
-    wanted = f"IpProtocol=tcp,FromPort={_FIRST_PORT},ToPort={_LAST_PORT},UserIdGroupPairs=[{{GroupId={group.id}}}]"
+def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
     for direction, rules in (("ingress", group.ingress), ("egress", group.egress)):
         ranges = [rule.ports for rule in rules if group.id in rule.group_ids]
         if not all(any(first <= port <= last for first, last in ranges) for port in PORTS):
-            fix = f"aws ec2 authorize-security-group-{direction} --group-id {group.id} --ip-permissions '{wanted}'"
+            fix = aws(region, _change(f"authorize-security-group-{direction}", group.id, _HSM_PORTS, group.id))
             yield broken(f"{group.id} lacks the {direction} rule for its own members", group.id, fix)
 
 
 def other_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """NW-04."""
-    return _of_group(found, facts, _needless_rules, "has no other inbound TCP rules")
+    return _of_group(found, facts, _needless_rules, "opens no other ports")
 
 
-def _needless_rules(group: SecurityGroup) -> Iterator[Observation]:
-    listing = f"aws ec2 describe-security-group-rules --filters Name=group-id,Values={group.id}"
+def _needless_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
+    listing = aws(region, f"ec2 describe-security-group-rules --filters Name=group-id,Values={group.id}")
     for rule in group.ingress:
         first, last = rule.ports
         if first < _FIRST_PORT or last > _LAST_PORT:
-            fix = "; ".join(_revoke(group.id, rule.ports, str(cidr)) for cidr in rule.cidrs)
+            sources = (*(name for name, _ in rule.sources), *sorted(rule.group_ids))
+            fix = aws(region, *(_change(_REVOKE, group.id, rule.ports, name) for name in sources))
             in_use = first <= _LAST_PORT and last >= _FIRST_PORT
             yield broken(f"{group.id} allows ports {first}-{last}", group.id, listing if in_use or not fix else fix)
         if rule.stale_ids:
             yield broken(f"{group.id} names {', '.join(rule.stale_ids)} across a deleted peering", group.id, listing)
+    if group.udp_ingress:
+        yield broken(f"{group.id} allows UDP ports", group.id, listing)
 
 
 def _of_group(
-    found: NetworkAccess, facts: ClusterFacts, judge: Callable[[SecurityGroup], Iterator[Observation]], good: str
+    found: NetworkAccess, facts: ClusterFacts, judge: Callable[[SecurityGroup, str], Iterator[Observation]], good: str
 ) -> Iterator[Observation]:
     name = facts.cluster.security_group
     if group := found.snapshot.groups.get(name):
-        yield from or_kept(judge(group), f"{name} {good}")
+        yield from or_kept(judge(group, facts.cluster.region), f"{name} {good}")
     elif facts.cluster.hsms:
         yield unknown(f"the security group {name} could not be read")
 
 
-def _closing(opened: AccessFound, found: NetworkAccess) -> str:
-    """The commands that remove the rules that admit an address range; empty if they are about other ports too."""
+def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
+    """The commands that replace the rules that admit an address range by rules for the registered clients in it.
+
+    Empty if such a rule is about other ports too.
+    """
     if opened.source.kind is not AccessSourceKind.RANGE:
         return ""
-    admitted = Cidr.parse(opened.source.name)
-    groups = [group for name in opened.group_ids if (group := found.snapshot.groups.get(name))]
-    return "; ".join(
-        _revoke(group.id, rule.ports, str(cidr))
-        for group in groups
-        for rule in group.ingress
-        for cidr in rule.cidrs
-        if cidr.covers(admitted) and _FIRST_PORT <= rule.ports[0] <= rule.ports[1] <= _LAST_PORT
-    )
+    admitted, commands = Cidr.parse(opened.source.name), list[str]()
+    for group in filter(None, map(found.snapshot.groups.get, opened.group_ids)):
+        rules = [rule for rule in group.ingress if rule.ports[0] <= _LAST_PORT and rule.ports[1] >= _FIRST_PORT]
+        named = {name for rule in rules for name, _ in rule.sources}
+        for rule in rules:
+            for name, cidrs in rule.sources:
+                if not any(cidr.covers(admitted) for cidr in cidrs):
+                    continue
+                if rule.ports[0] < _FIRST_PORT or rule.ports[1] > _LAST_PORT:
+                    return ""
+                clients = (str(each) for each in found.clients if any(cidr.covers(each) for cidr in cidrs))
+                commands += [_change(_AUTHORIZE, group.id, rule.ports, each) for each in clients if each not in named]
+                commands.append(_change(_REVOKE, group.id, rule.ports, name))
+    fix = aws(region, *dict.fromkeys(commands))
+    return fix and f"{fix}  # this cuts off clients that the context does not name"
 
 
-def _revoke(group_id: str, ports: tuple[int, int], cidr: str) -> str:
-    source = f"Ipv6Ranges=[{{CidrIpv6={cidr}}}]" if ":" in cidr else f"IpRanges=[{{CidrIp={cidr}}}]"
-    rule = f"IpProtocol=tcp,FromPort={ports[0]},ToPort={ports[1]},{source}"
-    return f"aws ec2 revoke-security-group-ingress --group-id {group_id} --ip-permissions '{rule}'"
+def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
+    """The command about one rule; `source` is an address range, a prefix list or a security group."""
+    if "/" in source:
+        who = f"Ipv6Ranges=[{{CidrIpv6={source}}}]" if ":" in source else f"IpRanges=[{{CidrIp={source}}}]"
+    elif source.startswith("pl-"):
+        who = f"PrefixListIds=[{{PrefixListId={source}}}]"
+    else:
+        who = f"UserIdGroupPairs=[{{GroupId={source}}}]"
+    rule = f"IpProtocol=tcp,FromPort={ports[0]},ToPort={ports[1]},{who}"
+    return f"ec2 {operation} --group-id {group_id} --ip-permissions '{rule}'"
+
+
+def _of_own_subnet(seen: Observation, facts: ClusterFacts) -> Observation:
+    """In a shared VPC only its owner changes subnets and routes, and sees its flow logs and endpoints."""
+    known = facts.subnets.value if isinstance(facts.subnets, Ok) else {}
+    owners = {known[name].owner for name in facts.cluster.subnets.values() if name in known} - {"", facts.account}
+    return not_applicable(f"{facts.cluster.vpc_id} belongs to account {min(owners)}: {seen.says}") if owners else seen
 
 
 def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
     """NW-05."""
-    vpc = facts.cluster.vpc_id
-    without = [hsm for hsm in facts.cluster.hsms if logged.isdisjoint((vpc, hsm.subnet_id, hsm.eni_id))]
+    vpc, region, hsms = facts.cluster.vpc_id, facts.cluster.region, facts.cluster.hsms
+    without = [hsm for hsm in hsms if logged.isdisjoint((vpc, hsm.subnet_id, hsm.eni_id))]
     if without:
-        fix = (
-            f"aws ec2 create-flow-logs --resource-type VPC --resource-ids {vpc} --traffic-type ALL "
-            "--log-destination-type s3 --log-destination BUCKET_ARN"
+        bucket = f"flow-logs-{facts.account}-{vpc}"
+        fix = aws(
+            region,
+            f"s3 mb s3://{bucket}",
+            f"ec2 create-flow-logs --resource-type VPC --resource-ids {vpc} --traffic-type ALL "
+            f"--log-destination-type s3 --log-destination {arn('s3', region, '', bucket)}",
         )
-        yield broken(f"no flow log of this account covers {len(without)} of {len(facts.cluster.hsms)} HSMs", vpc, fix)
-    elif facts.cluster.hsms:
+        says = f"no flow log of this account records connections to {len(without)} of {len(hsms)} HSMs"
+        yield _of_own_subnet(broken(says, vpc, fix), facts)
+    elif hsms:
         yield kept("a flow log covers every HSM")
 
 
 def api_endpoint(vpcs: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-06."""
-    cluster = facts.cluster
-    fix = (
-        f"aws ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {cluster.vpc_id} --service-name "
-        f"com.amazonaws.{cluster.region}.cloudhsmv2 --subnet-ids {' '.join(cluster.subnets.values())}"
+    """NW-06. The endpoint needs a group that admits HTTPS, or its private DNS would cut clients off from the API."""
+    vpc, region = facts.cluster.vpc_id, facts.cluster.region
+    if vpc in vpcs:
+        yield kept(f"{vpc} has an endpoint for cloudhsmv2")
+        return
+    group = f"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
+    rest = aws(
+        region,
+        "ec2 authorize-security-group-ingress --group-id $group --protocol tcp --port 443 --cidr $cidr",
+        f"ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {vpc} --service-name "
+        f"com.amazonaws.{region}.cloudhsmv2 --subnet-ids {' '.join(facts.cluster.subnets.values())} "
+        "--security-group-ids $group --private-dns-enabled",
     )
-    if cluster.vpc_id in vpcs:
-        yield kept(f"{cluster.vpc_id} has an endpoint for cloudhsmv2")
-    else:
-        yield broken(f"this account has no endpoint for cloudhsmv2 in {cluster.vpc_id}", cluster.vpc_id, fix)
+    cidr = aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query 'Vpcs[0].CidrBlock' --output text")
+    fix = f"cidr=$({cidr}) && group=$({aws(region, f'{group} --query GroupId --output text')}) && {rest}"
+    says = f"this account has no endpoint with private DNS for cloudhsmv2 in {vpc}"
+    yield _of_own_subnet(broken(says, vpc, fix), facts)
 
 
 def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[Observation]:
@@ -140,10 +178,10 @@ def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterato
         if (subnet := known.get(name)) is None:
             yield unknown(f"this account does not see {name}", name)
         elif subnet.free_addresses < _LEAST_FREE:
-            fix = f"aws ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}"
+            fix = aws(facts.cluster.region, f"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")
             yield broken(f"free addresses in {name}: {subnet.free_addresses}", name, fix)
         elif subnet.gives_public_addresses:
-            fix = f"aws ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch"
-            yield broken(f"{name} gives new instances a public address", name, fix)
+            fix = aws(facts.cluster.region, f"ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch")
+            yield _of_own_subnet(broken(f"{name} gives new instances a public address", name, fix), facts)
         else:
             yield kept(f"{name} has {subnet.free_addresses:,} free addresses")

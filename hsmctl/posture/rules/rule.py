@@ -49,7 +49,7 @@ class PostureRule:
     why: str
     """The consequence if it is broken."""
     fix: str
-    """The next command; CLUSTER stands for the cluster's id."""
+    """The next command; CLUSTER stands for the cluster's id. Empty if the check always names its own."""
     basis: str
     """The source of the requirement."""
 
