@@ -12,8 +12,8 @@ from typing import Any
 
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.errors import Conflict
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.cluster.io.audit_log import AwsAuditLog
@@ -24,6 +24,7 @@ from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.keys import Keys
 from hsmctl.key.lint import KeyLinter
 from hsmctl.key.rules.lint import LintOptions, LintResult
@@ -36,18 +37,25 @@ from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
 from hsmctl.posture.rules.backup_rules import newest_first, pending_early
-from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
+from hsmctl.posture.rules.facts import (
+    KEY_COVERAGE,
+    AccountFacts,
+    BackupCopies,
+    BackupSharing,
+    ClusterFacts,
+    NetworkAccess,
+)
 from hsmctl.posture.rules.judge import PostureResult, judge_account, judge_cluster, needed_facts, worst_first
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.cluster_check import ClusterChecks
+from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 _REGION_SECONDS = 15.0
 _KEY_SECONDS = 30.0
 _CLIENT_SECONDS = 20.0
-_READ_BACKUPS = 5
-"""How many of a cluster's newest backups are checked for sharing: each takes a request."""
 _SHARE_FOR_STATUS = 0.5
 """The part of the time limit for the status of the clusters, which comes first."""
 _ACCOUNT = "the account"
@@ -75,6 +83,11 @@ class PostureReport:
     clusters: tuple[Cluster, ...]
     results: tuple[PostureResult, ...]
     """Worst first."""
+    made_by: str
+    """The caller's ARN."""
+    of_lab: bool
+    users: Mapping[str, tuple[HsmUser, ...]]
+    """The users of each cluster whose users were read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +118,13 @@ class PostureChecks(Service):
             at=about_account.at,
             clusters=tuple(facts.cluster for facts in about_clusters),
             results=worst_first(results),
+            made_by=self.account.caller().arn,
+            of_lab=self.connection.in_lab,
+            users={
+                facts.cluster.cluster_id: users
+                for facts in about_clusters
+                if isinstance(facts.policies, Ok) and (users := facts.policies.value.evidence.users)
+            },
         )
 
     def snapshot(self, options: PostureOptions) -> PostureSnapshot:
@@ -130,6 +150,7 @@ class PostureChecks(Service):
         about_clusters = tuple(
             ClusterFacts(
                 cluster=one.cluster,
+                account=account,
                 at=now,
                 status=Ok(one),
                 **_known(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
@@ -151,7 +172,7 @@ class PostureChecks(Service):
     ) -> dict[str, dict[str, Outcome[Any]]]:
         """The facts, by whom they are about."""
         readers = {_ACCOUNT: self._of_account()} | {
-            one.cluster.cluster_id: self._of_cluster(one.cluster) for one in statuses
+            one.cluster.cluster_id: self._of_cluster(one.cluster, needed) for one in statuses
         }
         wanted = [
             _Query(about, fact, reader)
@@ -183,10 +204,10 @@ class PostureChecks(Service):
             "api_endpoints": vpcs.api_endpoints,
         }
 
-    def _of_cluster(self, cluster: Cluster) -> Mapping[str, Callable[[], object]]:
+    def _of_cluster(self, cluster: Cluster, needed: frozenset[str]) -> Mapping[str, Callable[[], object]]:
         """How each fact about a cluster is read."""
         return {
-            "policies": lambda: self.use(ClusterChecks).check_policies(cluster),
+            "policies": lambda: self._policies(cluster, with_keys=KEY_COVERAGE in needed),
             "network": lambda: self._network_access(cluster),
             "sharing": lambda: self._sharing(cluster),
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
@@ -196,12 +217,22 @@ class PostureChecks(Service):
             "audit_entries": lambda: self._audit_entries(cluster.cluster_id),
         }
 
+    def _policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
+        """The keys are listed only after the stored password was accepted."""
+        checks = self.use(ClusterChecks)
+        report = checks.check_policies(cluster)
+        if with_keys and report.evidence.as_user:
+            return checks.check(cluster, frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
+        return report
+
     def _audit_entries(self, cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:
         log, now = self.use(AwsAuditLog), self.clock.now()
         since = now - timedelta(days=1)
         hsms = tuple(log.streams(cluster_id, since))
-        found = in_batches(self.connection, hsms, lambda hsm: log.entries(cluster_id, hsm, since, now).entries)
-        return dict(zip(hsms, found, strict=True))
+        found = in_batches(self.connection, hsms, lambda hsm: log.entries(cluster_id, hsm, since, now))
+        if any(each.unreadable and not each.entries for each in found):
+            raise Conflict(f"audit log of {cluster_id}", "its format is not known", f"hsmctl timeline {cluster_id}")
+        return {hsm: each.entries for hsm, each in zip(hsms, found, strict=True)}
 
     @property
     def _instances(self) -> Mapping[str, str]:
@@ -211,11 +242,10 @@ class PostureChecks(Service):
     def _sharing(self, cluster: Cluster) -> BackupSharing:
         known = self.plane.backups(cluster.cluster_id)
         found = [backup for backup in newest_first(known, cluster, BackupState.READY) if backup.arn]
-        newest = found[:_READ_BACKUPS]
-        policies = in_batches(self.connection, [backup.arn for backup in newest], self.use(AwsBackups).policy)
-        accounts = {backup.backup_id: shared_with(policy) for backup, policy in zip(newest, policies, strict=True)}
+        policies = in_batches(self.connection, [backup.arn for backup in found], self.use(AwsBackups).policy)
+        accounts = {backup.backup_id: shared_with(policy) for backup, policy in zip(found, policies, strict=True)}
         marked = (*(each for each in found if each.never_expires), *pending_early(known, cluster, self.clock.now()))
-        return BackupSharing(accounts=accounts, total=len(found), marked=marked)
+        return BackupSharing(accounts=accounts, marked=marked)
 
     def copies_elsewhere(self) -> BackupCopies:
         """Read the backups of all other regions, and keep the copies from this one."""
@@ -223,17 +253,21 @@ class PostureChecks(Service):
         others = [region for region in self.aws.regions() if region != here]
         found: list[Backup] = []
         unread: dict[str, str] = {}
+        read, denied = list[str](), list[str]()
         for region, outcome in each(
             others,
             lambda region: self.aws.plane_in(region, 1).backups(),
             clock=self.clock,
             deadline=self.clock.monotonic() + _REGION_SECONDS,
         ):
-            if isinstance(outcome, Failed):
-                unread[region] = str(outcome.error)
-            else:
+            if isinstance(outcome, Ok):
+                read.append(region)
                 found += [backup for backup in outcome.value if backup.source_region == here]
-        return BackupCopies(copies=tuple(found), unread=unread)
+            elif isinstance(outcome.error, Denied) and "service control policy" in outcome.error.why.lower():
+                denied.append(region)
+            else:
+                unread[region] = str(outcome.error)
+        return BackupCopies(copies=tuple(found), unread=unread, regions=tuple(read), denied=tuple(denied))
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
         """Find out who can reach a cluster's HSMs, besides the registered clients."""
@@ -243,7 +277,8 @@ class PostureChecks(Service):
         found = self.use(NetCollector).collect_exposure(ends)
         registered = Registered(clients=ends.clients, hsms=ends.hsms)
         exposure = find_exposure(found.snapshot, registered, tuple(PORTS), members_known=True)
-        return NetworkAccess(exposure=exposure, snapshot=found.snapshot)
+        addresses = Registered(clients=ends.clients, hsms=()).prefixes(found.snapshot)
+        return NetworkAccess(exposure=exposure, snapshot=found.snapshot, clients=addresses)
 
     def _check_keys(self, cluster: Cluster) -> LintResult:
         """Check a cluster's keys against the rules for keys. A password is never asked for."""

@@ -75,10 +75,10 @@ def test_trails_alarms_and_audit_logs_are_read(aws: EmulatedAws) -> None:
 
     records = AwsAccountRecords(with_clients(lambda service, _: aws.client(service)))
     (found,) = records.trails()
-    assert (found.is_logging, found.has_management_events, found.is_validated) == (True, True, True)
-    assert (found.bucket, found.kept_days, found.unread) == ("files", None, "")
+    assert (found.is_logging, found.is_validated) == (True, True)
+    assert (found.bucket.name, found.bucket.life_cycle, found.bucket.unread) == ("files", (), "")
     (alarm,) = records.alarms()
-    assert (alarm.metric, alarm.notifies, alarm.dimensions["ClusterId"]) == (
+    assert (alarm.metric, bool(alarm.recipients), alarm.dimensions["ClusterId"]) == (
         "HsmUnhealthy",
         True,
         "cluster-a2b3c4d5e6f",
@@ -92,7 +92,9 @@ def test_a_bucket_that_deletes_early_is_seen(aws: EmulatedAws, tmp_path: Path) -
     s3 = aws.client("s3")
     rule = {"ID": "short", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30}}
     s3.put_bucket_lifecycle_configuration(Bucket="files", LifecycleConfiguration={"Rules": [rule]})
-    assert AwsAccountRecords(with_clients(lambda service, _: aws.client(service))).trails()[0].kept_days == 30
+    assert AwsAccountRecords(with_clients(lambda service, _: aws.client(service))).trails()[0].bucket.life_cycle == [
+        rule
+    ]
 
 
 def test_only_conditions_that_stop_a_stolen_key_count(aws):
@@ -115,17 +117,38 @@ def test_only_conditions_that_stop_a_stolen_key_count(aws):
     assert [found[f"role/{name}"] for name in denials] == [Access.CONDITIONAL, Access.YES, Access.YES]
 
 
-def test_an_event_rule_counts_once_it_has_a_target(aws):
-    events, records = aws.client("events"), AwsAccountRecords(with_clients(lambda service, _: aws.client(service)))
+def test_an_event_rule_reaches_somebody_once_its_topic_has_a_subscriber(aws):
+    events, sns = aws.client("events"), aws.client("sns")
+    records = AwsAccountRecords(with_clients(lambda service, _: aws.client(service)))
+
+    def problems():
+        return [to.problem for watch in records.watches() for to in watch.recipients]
+
+    topic = sns.create_topic(Name="pager")["TopicArn"]
     events.put_rule(Name="hsm", EventPattern='{"source": ["aws.cloudhsm"]}')
-    assert records.watches() == ()
-    events.put_targets(Rule="hsm", Targets=[{"Id": "1", "Arn": "arn:aws:sns:eu-central-1:123456789012:pager"}])
-    assert [(each.name, len(each.operations)) for each in records.watches()] == [("hsm", 3)]
+    assert problems() == []
+    events.put_targets(Rule="hsm", Targets=[{"Id": "1", "Arn": topic}, {"Id": "2", "Arn": f"{topic}-deleted"}])
+    assert problems() == ["has no confirmed subscription", "does not exist"]
+    sns.subscribe(TopicArn=topic, Protocol="email", Endpoint="ops@example.com")
+    assert problems() == ["", "does not exist"]
 
 
-def test_patterns_match_the_deletions_of_cloudhsm_alone():
-    assert matched_by_rule({"detail": {"eventName": [{"prefix": "DeleteH"}]}}) == {"DeleteHsm"}
-    assert matched_by_filter('{ $.eventName = "DeleteHsm" }') == {"DeleteHsm"}
-    assert not matched_by_rule({"source": ["aws.eks"], "detail": {"eventName": ["DeleteCluster"]}})
-    assert not matched_by_filter("{ $.eventSource = eks.amazonaws.com && $.eventName = DeleteCluster }")
-    assert not matched_by_rule({}) | matched_by_filter("ERROR")
+@pytest.mark.parametrize(
+    ("pattern", "matched"),
+    [
+        ({"detail": {"eventName": [{"prefix": "DeleteH"}]}}, 1),
+        ({"account": ["111122223333"], "detail": {"eventName": [{"anything-but": "DeleteHsm"}]}}, 2),
+        ({"source": ["aws.eks"], "detail": {"eventName": ["DeleteCluster"]}}, 0),
+        ({"source": ["aws.cloudhsm"], "detail": {"errorCode": [{"exists": True}]}}, 0),
+        ({}, 0),
+        ('{ $.eventName = "DeleteHsm" }', 1),
+        ("{ ($.eventSource = cloudhsm.amazonaws.com) && (($.eventName = DeleteHsm) || ($.eventName = DeleteB*)) }", 2),
+        ("{ $.eventSource = eks.amazonaws.com && $.eventName = DeleteCluster }", 0),
+        ("{ $.eventName = Delete* && $.errorCode = AccessDenied }", 0),
+        ("?DeleteHsm ?DeleteCluster", 2),
+        ("ERROR", 0),
+    ],
+)
+def test_patterns_match_the_deletions_of_cloudhsm_alone(pattern, matched):
+    match = matched_by_filter if isinstance(pattern, str) else matched_by_rule
+    assert len(match(pattern, "111122223333", REGION)) == matched

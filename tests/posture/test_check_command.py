@@ -93,6 +93,7 @@ def test_ocsf_events_match_the_models_of_the_schema() -> None:
     here.account.policies["user/dev"] = (PolicyStatement(allows=True, actions=("*",)),)
     events = [json.loads(line) for line in check(here, "-o", "ocsf").out.splitlines()]
     assert len(events) == len(QUICK)
+    assert all(each["finding_info"]["uid"].endswith((CLUSTER, each["cloud"]["region"])) for each in events)
     for event in events:
         cloud = event.pop("cloud")  # of the profile cloud, which the model of the class leaves out
         assert Cloud(**cloud).model_dump(mode="json", exclude_none=True) == cloud
@@ -106,4 +107,4 @@ def test_a_name_from_aws_is_no_formula_in_csv():
     here = World()
     here.account.alarm = replace(here.account.alarm, name="=1+1")
     _, row = check(here, "-o", "csv", rules=("LG-06",)).out.splitlines()
-    assert row == f"LG-06,high,{CLUSTER},kept,'=1+1 reports it,reported,"
+    assert row == f"LG-06,high,{CLUSTER},kept,'=1+1 reports HsmUnhealthy,reported,"

@@ -35,7 +35,17 @@ def test_the_page_has_every_rule_and_hsm_and_loads_nothing(here: World, tmp_path
     page = (tmp_path / "report.html").read_text()
     assert ran.code == ExitCode.NO
     assert not [name for name in (*EVERY_RULE, *HSMS) if name not in page]
-    assert not re.findall(r"(?:src|href)=|url\(|@import|https?://", page)
+    assert not re.findall(r"src=|href=.[^#]|url\(|@import|https?://", page)
+
+
+def test_the_page_names_its_maker_the_lab_the_users_and_what_the_summary_leaves_out(here, tmp_path):
+    here.account.policies["user/second"] = here.account.policies[f"user/{HOSTILE}"]
+    report(here, tmp_path)
+    page = (tmp_path / "report.html").read_text()
+    assert not [
+        text for text in ("UTC by arn:aws:", "an emulation", "<th>Approver</th>", " and 1 more<") if text not in page
+    ]
+    assert re.findall(r'href="#(.*?)"', page) == re.findall(r'<h2 id="(.*?)"', page) != []
 
 
 def test_names_from_aws_stay_text(here: World, tmp_path: Path) -> None:

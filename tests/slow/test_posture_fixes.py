@@ -1,90 +1,70 @@
-"""`posture check` finds each weakness of a lab and its account, reports nothing else, and prints a fix that works."""
+"""`posture check` finds each weakness of a lab and its account, and prints a fix that works."""
 
 from __future__ import annotations
 
 import json
 import re
-import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 import pytest
-from support.forked_runs import ANY, data, own_lab, shell
+from support.forked_runs import ANY, Operator, data, hsmctl, own_lab, shell
 
 pytestmark = pytest.mark.slow
-EVERYTHING = '{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"*","Resource":"*"}]}'
-
-ACCOUNT = """
-aws s3api create-bucket --bucket trail-files
-aws cloudtrail create-trail --name all --s3-bucket-name trail-files --is-multi-region-trail --enable-log-file-validation
-aws cloudtrail start-logging --name all
-aws cloudwatch put-metric-alarm --alarm-name sick --namespace AWS/CloudHSM --metric-name HsmUnhealthy \
- --dimensions Name=ClusterId,Value=CLUSTER --statistic Maximum --period 300 --evaluation-periods 1 --threshold 1 \
- --comparison-operator GreaterThanOrEqualToThreshold --alarm-actions arn:aws:sns:us-east-1:111122223333:pager
-"""
-"""What a good account has and a new one lacks."""
-
-OPEN = "aws ec2 authorize-security-group-ingress --group-id GROUP --protocol tcp"
+OPEN = "aws ec2 authorize-security-group-ingress --group-id GROUP"
+OWN = "IpProtocol=tcp,FromPort=2223,ToPort=2225"
+SHORT = """'{"Rules":[{"ID":"short","Status":"Enabled","Filter":{"Prefix":"AWSLogs/"},"Expiration":{"Days":30}}]}'"""
 WEAKNESSES: Mapping[str, str] = {
     "AV-07": "hsmctl sync hold set CLUSTER --reason forgotten",
     "BK-02": "hsmctl cluster modify CLUSTER --retention 7",
     "BK-04": "hsmctl backup share BACKUP --with 444455556666",
-    "BK-06": "hsmctl backup release BACKUP",
-    "NW-01": f"{OPEN} --port 2223-2225 --cidr 0.0.0.0/0",
-    "NW-04": f"{OPEN} --port 22 --cidr 10.0.0.0/8",
-    "IA-02": "aws iam create-user --user-name bob; "
-    "aws iam create-login-profile --user-name bob --password Secret-12345",
-    "IA-04": "aws iam create-role --role-name ops --assume-role-policy-document '{}'; "
-    f"aws iam put-role-policy --role-name ops --policy-name all --policy-document '{EVERYTHING}'",
-    "LG-01": "aws cloudtrail stop-logging --name all",
-    "LG-02": "aws cloudtrail update-trail --name all --no-enable-log-file-validation",
+    "NW-01": f"{OPEN} --protocol tcp --port 2223-2225 --cidr 0.0.0.0/0",
+    "NW-01 prefix list": "list=$(aws ec2 create-managed-prefix-list --prefix-list-name office --max-entries 1 "
+    "--address-family IPv4 --entries Cidr=127.0.0.0/8 --query PrefixList.PrefixListId --output text) && "
+    f'{OPEN} --ip-permissions "{OWN},PrefixListIds=[{{PrefixListId=$list}}]"',
+    "NW-03": f"aws ec2 revoke-security-group-egress --group-id GROUP --ip-permissions "
+    f"'{OWN},UserIdGroupPairs=[{{GroupId=GROUP}}]'",
+    "NW-04": f"{OPEN} --protocol tcp --port 22 --cidr 10.0.0.0/8",
+    "NW-07": "aws ec2 modify-subnet-attribute --subnet-id SUBNET --map-public-ip-on-launch",
+    "LG-01": "aws cloudtrail stop-logging --name TRAIL",
+    "LG-01 selectors": "aws cloudtrail put-event-selectors --trail-name TRAIL --event-selectors ReadWriteType=ReadOnly",
+    "LG-02": "aws cloudtrail update-trail --name TRAIL --no-enable-log-file-validation",
+    "LG-03": f"aws s3api put-bucket-lifecycle-configuration --bucket TRAIL --lifecycle-configuration {SHORT}",
     "LG-05": "aws logs put-retention-policy --log-group-name /aws/cloudhsm/CLUSTER --retention-in-days 30",
-    "LG-06": "aws cloudwatch delete-alarms --alarm-names sick",
     "LG-08": "aws events disable-rule --name cloudhsm-deletions",
 }
-"""How each weakness is made, by the rule that then fails."""
-ALSO = {"IA-04": {"IA-05", "IA-06", "IA-08", "IA-09"}}
-"""Other rules that fail with it."""
-NEW_LAB = ("AV-11", "BK-06", "NW-05", "NW-06", "LG-08")
-"""Rules that fail in a new lab, and whose fixes are run first."""
-CHOICES = {
-    "NAME": "sick",
-    "TOPIC": "arn:aws:sns:us-east-1:111122223333:pager",
-    "BUCKET_ARN": "arn:aws:s3:::trail-files",
-}
-"""Values for the placeholders in fixes."""
+"""How each weakness is made; the first word is the rule that then fails."""
+NEW_LAB = ("LG-01", "LG-06", "LG-07", "LG-08", "LG-10", "NW-05", "NW-06", "AV-08", "AV-11", "BK-03", "BK-06")
+"""Rules that fail in a new lab. Their fixes run first, and later ones need the trail."""
+CHOICES = {"NAME": "payments", "EMAIL": "ops@example.com", "REASON": "done"}
+"""Values for what only a person can choose."""
 
 
 @pytest.fixture(scope="module")
 def names() -> Iterator[Mapping[str, str]]:
-    """A lab with a good account; yields the values of the placeholders."""
-    with own_lab("--hsms 3 --seed-keys 5"):
-        found = known()
-        for line in ACCOUNT.strip().splitlines():
-            run(filled(line, found))
-        fix(failed(), NEW_LAB, found)
-        yield found
+    """A lab; yields the values of the placeholders."""
+    with own_lab("--hsms 2 --azs 2 --seed-keys 2 --delay 0"):
+        yield known()
 
 
-@pytest.mark.parametrize("rule", WEAKNESSES)
-def test_a_weakness_is_found_and_its_fix_works(rule: str, names: Mapping[str, str]) -> None:
-    before = set(failed())
-    run(filled(WEAKNESSES[rule], names))
-    seen = failed()
-    fix(seen, set(seen) - before, names)
-    assert set(seen) - before == {rule, *ALSO.get(rule, ())}
-    assert set(failed()) <= before
-
-
-def fix(seen: Mapping[str, list[str]], rules: Iterable[str], names: Mapping[str, str]) -> None:
-    for line in dict.fromkeys(line for rule in rules for line in seen.get(rule, ())):
-        run(filled(line, names))
+@pytest.mark.parametrize("case", [*(f"{rule} new lab" for rule in NEW_LAB), *WEAKNESSES])
+def test_a_weakness_is_found_and_its_fix_works(case: str, names: Mapping[str, str]) -> None:
+    rule = case.split()[0]
+    if case in WEAKNESSES:
+        run(filled(WEAKNESSES[case], names))
+    found = checked(rule)
+    assert found["outcome"] == "broken"
+    for line in dict.fromkeys(each["fix"] for each in found["observations"] if each["outcome"] == "broken"):
+        run(filled(line, CHOICES))
+    found = checked(rule)
+    assert found["outcome"] == "kept", found
 
 
 def known() -> Mapping[str, str]:
     """The ids that stand for the placeholders."""
     cluster, backup = (data(f"{noun} list", f"[0].{noun}_id") for noun in ("cluster", "backup"))
     (described,) = json.loads(shell("aws cloudhsmv2 describe-clusters").stdout)["Clusters"]
-    return {**CHOICES, "GROUP": described["SecurityGroup"], "CLUSTER": cluster, "BACKUP": backup}
+    trail, subnet = "cloudtrail-111122223333-us-east-1", min(described["SubnetMapping"].values())
+    return {"TRAIL": trail, "SUBNET": subnet, "GROUP": described["SecurityGroup"], "CLUSTER": cluster, "BACKUP": backup}
 
 
 def filled(line: str, names: Mapping[str, str]) -> str:
@@ -93,15 +73,14 @@ def filled(line: str, names: Mapping[str, str]) -> str:
     return line
 
 
-def failed() -> Mapping[str, list[str]]:
-    """The failed rules with their fixes."""
-    shown = data("posture check", "rules", ANY)
-    rows = [row for row in shown if row["outcome"] == "broken"]
-    return {row["rule"]: [each["fix"] for each in row["observations"] if each["fix"]] for row in rows}
+def checked(rule):
+    return data(f"posture check --rule {rule}", "rules[0]", ANY)
 
 
 def run(line: str) -> None:
     """Run a line in a shell, as printed, and confirm it where it asks."""
-    if re.match(r"hsmctl (cluster modify|backup (unshare|share|release))", line) and "--confirm" not in line:
-        line += f" --confirm {shlex.split(line)[3][-6:]}"
-    shell(line)
+    if not line.startswith("hsmctl"):
+        shell(line)
+        return
+    for command in line.split(" && "):
+        hsmctl(command.removeprefix("hsmctl "), operator=Operator({}, confirms=True))

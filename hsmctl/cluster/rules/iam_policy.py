@@ -173,6 +173,9 @@ def _auditor(scope: PolicyScope) -> tuple[Statement, ...]:
                 "logs:DescribeLogGroups",
                 "logs:DescribeMetricFilters",
                 "s3:GetLifecycleConfiguration",
+                "s3:ListAllMyBuckets",
+                "sns:GetTopicAttributes",
+                "sns:ListSubscriptionsByTopic",
             ),
         ),
     )

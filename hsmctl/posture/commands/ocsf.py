@@ -1,4 +1,4 @@
-"""The results as OCSF events, one a line: class Compliance Finding (2003) of schema 1.5, for Security Hub and SIEMs."""
+"""The results as OCSF events, one a line: class Compliance Finding (2003) of schema 1.5."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def _event(row: PostureRuleRow, shown: PostureShown) -> Mapping[str, Any]:
             "account": {"uid": shown.account, "name": shown.account, "type_id": _AWS_ACCOUNT},
         },
         "finding_info": {
-            "uid": f"hsmctl-{row.rule}-{row.scope}",
+            "uid": f"hsmctl-{row.rule}-{row.scope}{'' if row.scope in shown.clusters else f'-{shown.region}'}",
             "title": f"{row.rule}: {row.says}",
             "desc": row.why,
             "created_time": time,

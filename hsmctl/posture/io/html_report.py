@@ -18,7 +18,8 @@ from hsmctl.posture.rules.observation import Observation, PostureOutcome
 from hsmctl.posture.rules.rule import RuleGroup
 
 _FIRST_STEPS = 8
-"""How many broken rules the summary names."""
+"""How many failed rules the summary names."""
+_LOCKED = {"true": "yes", "false": "no"}
 _OPEN = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
 
 
@@ -26,16 +27,43 @@ def html_report(report: PostureReport) -> str:
     """The whole page; it loads nothing from elsewhere and reads well in print and without colour."""
     style = resources.files("hsmctl.posture").joinpath("report.css").read_text(encoding="utf-8")
     title = f"CloudHSM security posture, account {report.account}, {report.region}"
-    return page(
-        title, style, *_header(report), *_summary(report), *_clusters(report), *_chapters(report), *_ends(report)
-    )
+    body = [*_summary(report), *_clusters(report), *_users(report), *_chapters(report), *_ends(report)]
+    return page(f"{title} (lab)" if report.of_lab else title, style, *_header(report), _contents(body), *body)
 
 
 def _header(report: PostureReport) -> Iterator[Child]:
     names = ", ".join(cluster.name or cluster.cluster_id for cluster in report.clusters) or "no cluster"
-    yield tag("h1", "Security posture of AWS CloudHSM")
+    yield tag("h1", "Security posture of AWS CloudHSM", " (lab)" if report.of_lab else "")
+    if report.of_lab:
+        says = "This report is about hsmctl's lab, an emulation. It is no evidence about a real account or HSM."
+        yield tag("p", tag("strong", says), class_="lead")
     yield tag("p", f"Account {report.account}, region {report.region}: {names}", class_="muted")
-    yield tag("p", f"Checked on {report.at:%Y-%m-%d at %H:%M} UTC with hsmctl {__version__}", class_="muted")
+    made = f"Checked on {report.at:%Y-%m-%d at %H:%M} UTC by {report.made_by} with hsmctl {__version__}"
+    yield tag("p", made, class_="muted")
+
+
+def _contents(body: Sequence[Child]) -> Element:
+    """A link to each chapter; gives the chapters their ids."""
+    links = []
+    for number, heading in enumerate(each for each in body if isinstance(each, Element) and each.tag == "h2"):
+        heading.set("id", f"chapter-{number}")
+        links.append(tag("li", tag("a", heading.text, href=f"#chapter-{number}")))
+    return tag("nav", tag("h2", "Contents"), tag("ol", *links))
+
+
+def _users(report: PostureReport) -> Iterator[Child]:
+    """The users of each cluster."""
+    if report.clusters:
+        yield tag("h2", "HSM users")
+    for cluster in report.clusters:
+        yield tag("h3", cluster.name or cluster.cluster_id)
+        rows = [
+            (user.name, user.role, user.mfa or "no", user.quorum or "no", _LOCKED.get(user.locked, user.locked))
+            for user in report.users.get(cluster.cluster_id, ())
+        ]
+        head = tag("tr", *(tag("th", name) for name in ("User", "Role", "MFA", "Approver", "Locked")))
+        table = tag("table", head, *(tag("tr", *(tag("td", cell) for cell in row)) for row in rows))
+        yield table if rows else tag("p", "The users could not be read.")
 
 
 def _summary(report: PostureReport) -> Iterator[Child]:
@@ -44,7 +72,7 @@ def _summary(report: PostureReport) -> Iterator[Child]:
     broken = by_outcome[PostureOutcome.BROKEN]
     yield tag("h2", "Summary")
     yield tag("p", _verdict(broken, len(by_outcome[PostureOutcome.UNKNOWN])), class_="lead")
-    signs = [f"{SYMBOLS[each]} {each}: {len(found)}" for each, found in by_outcome.items() if found]
+    signs = [f"{SYMBOLS[each]} {each.word}: {len(found)}" for each, found in by_outcome.items() if found]
     yield tag("p", " · ".join(signs))
     yield chapter_bars(outcome_counts([(each.rule.group.heading, each.outcome) for each in report.results]))
     if broken:
@@ -55,6 +83,8 @@ def _summary(report: PostureReport) -> Iterator[Child]:
         ]
         head = tag("tr", tag("th", "Severity"), tag("th", "Rule"), tag("th", "Finding"), tag("th", "Why it matters"))
         yield tag("table", head, *rows)
+    if more := broken[_FIRST_STEPS:]:
+        yield tag("p", f"and {len(more)} more, in the chapters below", class_="muted")
 
 
 def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
@@ -65,7 +95,8 @@ def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
 
 
 def _finding(result: PostureResult) -> Iterator[Element]:
-    yield tag("td", shorten(result.observations[0].says, 100, placeholder=" …"))
+    first, *others = (each for each in result.observations if each.outcome is result.outcome)
+    yield tag("td", shorten(first.says, 100, placeholder=" …"), f" and {len(others):,} more" if others else "")
     yield tag("td", result.rule.why)
 
 
@@ -91,7 +122,7 @@ def _chapters(report: PostureReport) -> Iterator[Child]:
 
 def _control(result: PostureResult, report: PostureReport) -> Element:
     rule, outcome = result.rule, result.outcome
-    word = f"{SYMBOLS[outcome]} {outcome}" + (f", {result.severity}" if outcome in _OPEN else "")
+    word = f"{SYMBOLS[outcome]} {outcome.word}" + (f", {result.severity}" if outcome in _OPEN else "")
     several = len(report.clusters) > 1 and result.scope != report.account
     steps = dict.fromkeys(each.fix for each in result.observations if each.fix and each.outcome in _OPEN)
     return tag(

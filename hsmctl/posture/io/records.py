@@ -60,7 +60,9 @@ class AwsAccountRecords(Service):
             trail,
             is_logging=bool(status.get("IsLogging")),
             selectors=selectors,
-            log_group="" if status.get("LatestCloudWatchLogsDeliveryError") else raw.get("CloudWatchLogsLogGroupArn", ""),
+            log_group=""
+            if status.get("LatestCloudWatchLogsDeliveryError")
+            else raw.get("CloudWatchLogsLogGroupArn", ""),
             delivery_error=status.get("LatestDeliveryError", ""),
             digest_error=status.get("LatestDigestDeliveryError", ""),
             active_at=max(filter(None, map(status.get, ("LatestDeliveryTime", "StartLoggingTime"))), default=None),
@@ -129,7 +131,9 @@ class AwsAccountRecords(Service):
             return "is encrypted with alias/aws/sns, which CloudWatch and EventBridge cannot use"
         with translated("sns:ListSubscriptionsByTopic"):
             found = rows(sns.list_subscriptions_by_topic, "Subscriptions", TopicArn=arn)
-        return "" if any(row["SubscriptionArn"].startswith("arn:") for row in found) else "has no confirmed subscription"
+        return (
+            "" if any(row["SubscriptionArn"].startswith("arn:") for row in found) else "has no confirmed subscription"
+        )
 
     def watches(self) -> tuple[EventWatch, ...]:
         """The enabled EventBridge rules and the metric filters that match deletions in CloudHSM."""

@@ -1,4 +1,4 @@
-"""The drawings of a report as SVG: how many rules are kept in each chapter, and the HSMs by zone."""
+"""The drawings of a report as SVG: how many rules pass in each chapter, and the HSMs by zone."""
 
 from __future__ import annotations
 

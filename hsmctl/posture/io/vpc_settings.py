@@ -40,7 +40,9 @@ class AwsVpcSettings(Service):
         """The VPCs with an endpoint for CloudHSM's API that clients find under the usual name."""
         with translated("ec2:DescribeVpcEndpoints"):
             rows = [row for page in pages(self._ec2.describe_vpc_endpoints) for row in page["VpcEndpoints"]]
-        ready = (row for row in rows if row.get("State", "").lower() == "available" and row.get("PrivateDnsEnabled", True))
+        ready = (
+            row for row in rows if row.get("State", "").lower() == "available" and row.get("PrivateDnsEnabled", True)
+        )
         return frozenset(row["VpcId"] for row in ready if ".cloudhsmv2" in row.get("ServiceName", ""))
 
     @cached_property

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
-from os.path import commonprefix
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.evidence import Ok
@@ -53,7 +52,7 @@ def _copy_command(found: BackupCopies, last: Backup | None, facts: ClusterFacts)
     known = facts.backups.value if isinstance(facts.backups, Ok) else ()
     ready, here = newest_first(known, facts.cluster, BackupState.READY), facts.cluster.region
     near = (each for each in sorted(found.regions) if each.split("-")[0] == here.split("-")[0])
-    region = max(near, key=lambda each: len(commonprefix([each, here])), default="REGION")
+    region = max(near, key=lambda each: each[:-1] == here[:-1], default="REGION")
     return f"hsmctl backup copy {ready[0].backup_id} --to {(last and _region(last)) or region}" if ready else ""
 
 

@@ -11,12 +11,15 @@ from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.text_format import counted, user_names
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.status.rules.cluster_findings import PARKED
+from hsmctl.status.rules.fact_findings import LAST_CHECK
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_evidence import USER_METRIC, EvidenceSeverity
@@ -27,7 +30,7 @@ _OUTCOMES = {
     StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
     StatusSeverity.WARNING: PostureOutcome.BROKEN,
     StatusSeverity.UNKNOWN: PostureOutcome.UNKNOWN,
-    StatusSeverity.PENDING: PostureOutcome.KEPT,
+    StatusSeverity.PENDING: PostureOutcome.UNKNOWN,
     StatusSeverity.OK: PostureOutcome.KEPT,
 }
 FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical since 2026-01-04"}
@@ -43,7 +46,7 @@ def from_status(
     def check(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
         found = (
             Observation(
-                outcome=_OUTCOMES[each.severity],
+                outcome=PostureOutcome.NOT_APPLICABLE if each.brief == PARKED else _OUTCOMES[each.severity],
                 says=each.says,
                 about=each.about,
                 fix=each.fix,
@@ -77,7 +80,7 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
         StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS has no counts of keys and users")
     )
     if isinstance(facts.status, Failed):
-        counted = iter((unknown(str(facts.status.error)),))
+        known = iter((unknown(str(facts.status.error)),))
     else:
         status, seen = facts.status.value, seen_in(report)
         absent = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
@@ -86,8 +89,33 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
             for each in status.findings
             if not (each.details and (subject_of(each.details) in seen or (absent and each.about == USER_METRIC)))
         )
-        counted = counts(replace(status, findings=tuple(others)), facts)
-    return or_kept((*reported, *counted), report.scope)
+        known = counts(replace(status, findings=tuple(others)), facts)
+    found = (*reported, *known)
+    if any(each.outcome is PostureOutcome.BROKEN for each in found) or not facts.cluster.active_hsms:
+        return iter(found)
+    return iter((*found, *_keys_compared(report, found)))
+
+
+def _keys_compared(report: CoverageReport, found: tuple[Observation, ...]) -> Iterator[Observation]:
+    """Equal counts do not show that the keys are the same; a listing does, or a recent sync check."""
+    evidence = report.evidence
+    if evidence.keys is not None:
+        yield kept(
+            f"each of the {counted(len(evidence.keys), 'key')} of {user_names(evidence.as_users)} is on every HSM"
+        )
+    elif not any(each.about == LAST_CHECK and "counts" not in each.says for each in found):
+        fix = f"hsmctl sync check {evidence.cluster_id}"
+        yield unknown("the keys were not compared: equal counts do not show that they are the same", "keys", fix)
+
+
+def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+    """AV-04: a limit whose use was not measured is unknown."""
+    found = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
+    yield from found
+    measured = {each.about for each in found}
+    if facts.cluster.state is ClusterState.ACTIVE and "HSMs" in measured:
+        missing = (name for name in ("keys", "sessions", "users") if name not in measured)
+        yield from (unknown(f"CloudWatch has no recent number of {name}", name) for name in missing)
 
 
 def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
@@ -98,13 +126,23 @@ def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
         yield broken(f"the cluster runs in mode {cluster.mode}")
     elif cluster.hsm_type in FIPS_CERTIFICATES:
         yield broken(f"{cluster.hsm_type}: {FIPS_CERTIFICATES[cluster.hsm_type]}")
+    elif cluster.hsm_type != "hsm2m.medium":
+        yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
     else:
         yield kept(f"mode FIPS; {cluster.hsm_type}: {_FIPS}")
 
 
-def customer_ca(place: str, _: ClusterFacts) -> Iterator[Observation]:
+def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
     """CR-04."""
-    yield kept(f"it issued the cluster's certificate: {place}")
+    found = facts.customer_ca
+    if not cluster.certificates.cluster:
+        yield not_applicable("the cluster has no certificate yet")
+    elif isinstance(found, Ok):
+        yield kept(f"it issued the cluster's certificate: {found.value}")
+    elif found.error.what == "not the cluster's CA":
+        yield broken(str(found.error), fix=found.error.hint)
+    else:
+        yield unknown(str(found.error), fix="set customer_ca in the context: hsmctl help configuration")
 
 
 def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
@@ -113,7 +151,22 @@ def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     quiet = not_applicable("the cluster is not in use")
     if len(active) == 1 and facts.cluster.state is ClusterState.ACTIVE:
         quiet = broken(f"the only active HSM is in {active[0].zone}")
-    return from_status(StatusTopic.ZONES, quiet=quiet)(status, facts)
+    found = from_status(StatusTopic.ZONES, quiet=quiet)(status, facts)
+    return (replace(each, fix=_more_hsms(facts.cluster, 1)) if each.outcome == "broken" else each for each in found)
+
+
+def _more_hsms(cluster: Cluster, left: int) -> str:
+    """The commands after which so many HSMs remain if any zone fails; they remove none."""
+    counts = Counter(dict.fromkeys(cluster.subnets, 0))
+    counts.update(hsm.zone for hsm in cluster.active_hsms)
+    if len(counts) < 2:
+        return "restore a backup into a cluster with subnets in several zones: hsmctl help recovery"
+    commands = []
+    while counts.total() - max(counts.values()) < left:
+        zone = min(counts, key=counts.__getitem__)
+        counts[zone] += 1
+        commands.append(f"hsmctl hsm add {cluster.cluster_id} --zone {zone}")
+    return " && ".join(commands)
 
 
 def zone_loss(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
@@ -121,7 +174,7 @@ def zone_loss(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
         left = len(cluster.active_hsms) - lost
         says = f"without {zone}, {left} of {len(cluster.active_hsms)} active HSMs would remain"
-        yield kept(says) if left > 1 else broken(says, zone)
+        yield kept(says) if left > 1 else broken(says, zone, _more_hsms(cluster, 2))
 
 
 def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:

@@ -23,7 +23,9 @@ def matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> fr
     """The deletions that an event pattern matches."""
     envelope = {"source": "aws.cloudhsm", "detail-type": "AWS API Call via CloudTrail"}
     events = ({**envelope, "account": account, "region": region, "detail": each} for each in _records(account, region))
-    return frozenset(name for name, event in zip(DELETIONS, events, strict=True) if pattern and _matches(pattern, event))
+    return frozenset(
+        name for name, event in zip(DELETIONS, events, strict=True) if pattern and _matches(pattern, event)
+    )
 
 
 def matched_by_filter(pattern: str, account: str, region: str) -> frozenset[str]:

@@ -13,10 +13,12 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.key.rules.lint import LintResult
+from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import Exposure
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, SubnetSettings, Trail
+from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
+from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Trail
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -28,6 +30,10 @@ class BackupCopies:
     copies: tuple[Backup, ...]
     unread: Mapping[str, str]
     """Why a region could not be read, by its name."""
+    regions: tuple[str, ...] = ()
+    """Those that were read."""
+    denied: tuple[str, ...] = ()
+    """Those that a service control policy denies."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,8 +42,6 @@ class BackupSharing:
 
     accounts: Mapping[str, tuple[str, ...]]
     """Accounts by backup."""
-    total: int
-    """The number of backups; only the newest are read."""
     marked: tuple[Backup, ...] = ()
     """The backups that never expire or were deleted early; the others come and go every day."""
 
@@ -48,8 +52,12 @@ class NetworkAccess:
 
     exposure: Exposure
     snapshot: Snapshot
+    clients: tuple[Cidr, ...] = ()
+    """The addresses of the registered clients."""
 
 
+KEY_COVERAGE = "key_coverage"
+"""Among the needed facts: `policies` should also say which HSMs have each key."""
 _NOT_ASKED = Failed(HsmctlError("it was not asked for"))
 
 
@@ -58,10 +66,11 @@ class ClusterFacts:
     """What was read about one cluster."""
 
     cluster: Cluster
+    account: str
     at: datetime
     status: Outcome[ClusterStatus]
     policies: Outcome[CoverageReport] = _NOT_ASKED
-    """Users, quorum values and trust anchors."""
+    """Users, quorum values and trust anchors; also the keys, if AV-03 is checked."""
     network: Outcome[NetworkAccess] = _NOT_ASKED
     copies: Outcome[BackupCopies] = _NOT_ASKED
     sharing: Outcome[BackupSharing] = _NOT_ASKED

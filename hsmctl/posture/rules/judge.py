@@ -1,4 +1,4 @@
-"""Judges every rule by the facts; a fact that could not be read makes its rules unknown, never kept."""
+"""Judges every rule by the facts; a fact that could not be read makes its rules unknown, never passed."""
 
 from __future__ import annotations
 
@@ -10,11 +10,20 @@ from typing import Any
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import Severity
 from hsmctl.base.waiver import Waiver
-from hsmctl.posture.rules import backup_rules, cluster_rules, iam_rules, log_rules, network_rules, user_rules
+from hsmctl.posture.rules import (
+    alarm_rules,
+    backup_rules,
+    cluster_rules,
+    iam_rules,
+    log_rules,
+    network_rules,
+    trail_rules,
+    user_rules,
+)
 from hsmctl.posture.rules.access_catalogue import ACCESS_RULES
 from hsmctl.posture.rules.account_catalogue import ACCOUNT_RULES
 from hsmctl.posture.rules.cluster_catalogue import CLUSTER_RULES
-from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
+from hsmctl.posture.rules.facts import KEY_COVERAGE, AccountFacts, ClusterFacts
 from hsmctl.posture.rules.iam_catalogue import IAM_RULES
 from hsmctl.posture.rules.key_rules import KEY_RULES, of_keys
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, kept, not_applicable, unknown, waived
@@ -67,8 +76,8 @@ def _status(*topics: StatusTopic, quiet: Observation) -> _Check:
 _CLUSTER: Mapping[str, _Check] = {
     "AV-01": _status(StatusTopic.STATE, StatusTopic.HSM, quiet=kept("the cluster is in a normal state")),
     "AV-02": _Check("status", cluster_rules.zones),
-    "AV-03": _Check("policies", cluster_rules.drift),
-    "AV-04": _status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs")),
+    "AV-03": _Check("policies", cluster_rules.drift, also=(KEY_COVERAGE,)),
+    "AV-04": _Check("status", cluster_rules.capacity),
     "AV-05": _status(StatusTopic.KMS, quiet=not_applicable("no KMS key store uses the cluster")),
     "AV-06": _status(StatusTopic.REACH, quiet=not_applicable("the context names no clients with a source in AWS")),
     "AV-07": _status(StatusTopic.OPERATION, StatusTopic.HOLD, quiet=kept("no operation is open, and there is no hold")),
@@ -78,22 +87,22 @@ _CLUSTER: Mapping[str, _Check] = {
     "AV-11": _Check("cluster", cluster_rules.tags),
     "BK-01": _status(StatusTopic.BACKUP, quiet=not_applicable("AWS takes no backups in this state of the cluster")),
     "BK-02": _Check("cluster", backup_rules.retention),
-    "BK-03": _Check("copies", backup_rules.copies, also=("sharing",)),
+    "BK-03": _Check("copies", backup_rules.copies, also=("backups",)),
     "BK-04": _Check("sharing", backup_rules.sharing),
     "BK-05": _Check("backups", backup_rules.deleted_early),
     "BK-06": _Check("backups", backup_rules.retained),
     "BK-07": _Check("copies", backup_rules.old_copies),
     "NW-01": _Check("network", network_rules.exposure),
-    "NW-02": _Check("network", network_rules.internet_routes),
+    "NW-02": _Check("network", network_rules.internet_routes, also=("subnets",)),
     "NW-03": _Check("network", network_rules.own_rules),
     "NW-04": _Check("network", network_rules.other_rules),
-    "NW-05": _Check("flow_logs", network_rules.flow_logs),
-    "NW-06": _Check("api_endpoints", network_rules.api_endpoint),
+    "NW-05": _Check("flow_logs", network_rules.flow_logs, also=("subnets",)),
+    "NW-06": _Check("api_endpoints", network_rules.api_endpoint, also=("subnets",)),
     "NW-07": _Check("subnets", network_rules.subnets),
     "CR-01": _status(StatusTopic.CERTIFICATE, quiet=not_applicable("the cluster has no certificates yet")),
     "CR-02": _status(StatusTopic.TYPE, quiet=kept("AWS supports this type, and no migration is open")),
     "CR-03": _Check("cluster", cluster_rules.fips),
-    "CR-04": _Check("customer_ca", cluster_rules.customer_ca),
+    "CR-04": _Check("cluster", cluster_rules.customer_ca, also=("customer_ca",)),
     "CR-05": _Check("policies", user_rules.client_certificates),
     "US-01": _Check("policies", user_rules.admins),
     "US-02": _Check("policies", user_rules.quorum),
@@ -104,8 +113,8 @@ _CLUSTER: Mapping[str, _Check] = {
     **{rule_id: _Check("keys", partial(of_keys, rule_id)) for rule_id in KEY_RULES},
     "LG-04": _Check("audit_log", log_rules.audit_streams),
     "LG-05": _Check("audit_log", log_rules.audit_kept),
-    "LG-06": _Check("alarms", log_rules.health_alarm),
-    "LG-07": _Check("alarms", log_rules.capacity_alarms),
+    "LG-06": _Check("alarms", alarm_rules.health_alarm),
+    "LG-07": _Check("alarms", alarm_rules.capacity_alarms),
     "LG-09": _Check("audit_entries", log_rules.audit_events),
 }
 _ACCOUNT: Mapping[str, _Check] = {
@@ -119,11 +128,11 @@ _ACCOUNT: Mapping[str, _Check] = {
     "IA-08": _Check("principals", iam_rules.changing, also=("users",)),
     "IA-09": _Check("principals", iam_rules.separate_duties, also=("users",)),
     "IA-10": _Check("users", iam_rules.roles_instead_of_keys, also=("principals",)),
-    "LG-01": _Check("trails", log_rules.recording),
-    "LG-02": _Check("trails", log_rules.validated),
-    "LG-03": _Check("trails", log_rules.trail_kept),
-    "LG-08": _Check("watches", log_rules.deletions_watched),
-    "LG-10": _Check("trails", log_rules.encrypted),
+    "LG-01": _Check("trails", trail_rules.recording),
+    "LG-02": _Check("trails", trail_rules.validated),
+    "LG-03": _Check("trails", trail_rules.trail_kept),
+    "LG-08": _Check("watches", alarm_rules.deletions_watched, also=("trails",)),
+    "LG-10": _Check("trails", trail_rules.encrypted),
 }
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
-from hsmctl.posture.rules.records import AuditLogGroup
 from hsmctl.posture.rules.aws_commands import aws
-from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
+from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.records import AuditLogGroup
 
 LEAST_KEPT = 365
 """Days that logs must be kept."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from hsmctl.base.evidence import Ok
-from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
 from hsmctl.net.rules.route import TargetKind
 from hsmctl.net.rules.security_group import SecurityGroup
 from hsmctl.posture.rules.account import SubnetSettings
+from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 
@@ -43,7 +43,9 @@ def internet_routes(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Obser
             yield unknown(f"the route table of {subnet_id} could not be read", about=subnet_id)
         elif any(route.kind is TargetKind.INTERNET and route.state != "blackhole" for route in table.routes):
             fix = aws(facts.cluster.region, f"ec2 describe-route-tables --route-table-ids {table.id}")
-            yield _of_own_subnet(broken(f"{subnet_id} has a route to the internet in {table.id}", subnet_id, fix), facts)
+            yield _of_own_subnet(
+                broken(f"{subnet_id} has a route to the internet in {table.id}", subnet_id, fix), facts
+            )
         else:
             yield kept(f"{subnet_id} has no route to an internet gateway")
 
@@ -181,7 +183,9 @@ def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterato
             fix = aws(facts.cluster.region, f"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")
             yield broken(f"free addresses in {name}: {subnet.free_addresses}", name, fix)
         elif subnet.gives_public_addresses:
-            fix = aws(facts.cluster.region, f"ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch")
+            fix = aws(
+                facts.cluster.region, f"ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch"
+            )
             yield _of_own_subnet(broken(f"{name} gives new instances a public address", name, fix), facts)
         else:
             yield kept(f"{name} has {subnet.free_addresses:,} free addresses")

@@ -21,6 +21,11 @@ class PostureOutcome(StrEnum):
     KEPT = "kept"
     NOT_APPLICABLE = "not-applicable"
 
+    @property
+    def word(self) -> str:
+        """What it is called in texts for people."""
+        return {"broken": "failed", "kept": "passed"}.get(self.value, self.value.replace("-", " "))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:

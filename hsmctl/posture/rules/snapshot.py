@@ -15,11 +15,11 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.net.rules.security_group import Permission
-from hsmctl.posture.rules.account import MetricAlarm, Trail
 from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.iam_access import Access, access
 from hsmctl.posture.rules.iam_rules import CHANGING, DESTRUCTIVE, OPENING, SECRETS
 from hsmctl.posture.rules.identity import Principal
+from hsmctl.posture.rules.records import MetricAlarm, Trail
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
@@ -126,6 +126,9 @@ class _Part:
                 yield from (UnreadKind(kind=kind.value, scope=self.scope, why=str(fact.error)) for kind in source.kinds)
             elif isinstance(fact, Ok) and isinstance(fact.value, CoverageReport):
                 yield from _unread_policies(fact.value.evidence, self.scope)
+            elif isinstance(fact, Ok) and ObjectKind.TRAIL in source.kinds:
+                reasons = (each.unread for each in fact.value if each.unread)
+                yield from (UnreadKind(kind=ObjectKind.TRAIL.value, scope=self.scope, why=why) for why in reasons)
 
 
 def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKind]:
@@ -197,7 +200,7 @@ def _stores(stores: Sequence[KeyStore]) -> _Found:
 
 def _alarms(alarms: Sequence[MetricAlarm]) -> _Found:
     for alarm in alarms:
-        yield ObjectKind.ALARM, alarm.name, {"metric": alarm.metric, "notifies": alarm.notifies}
+        yield ObjectKind.ALARM, alarm.name, {"metric": alarm.metric, "notifies": bool(alarm.recipients)}
 
 
 def _principals(principals: Sequence[Principal]) -> _Found:
@@ -211,7 +214,7 @@ def _principals(principals: Sequence[Principal]) -> _Found:
 
 def _trails(trails: Sequence[Trail]) -> _Found:
     for trail in trails:
-        known = {"records": trail.is_logging, "signed": trail.is_validated, "bucket": trail.bucket}
+        known = {"records": trail.is_logging, "signed": trail.is_validated, "bucket": trail.bucket.name}
         yield ObjectKind.TRAIL, trail.name, known
 
 

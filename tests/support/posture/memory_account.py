@@ -6,12 +6,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 
-from support.sample_cluster import CLUSTER, HSMS, NOW
+from support.sample_cluster import ACCOUNT, CLUSTER, HSMS, NOW, REGION
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.posture.rules.account import AuditLogGroup, EventWatch, MetricAlarm, SubnetSettings, Trail
+from hsmctl.posture.rules.account import SubnetSettings
+from hsmctl.posture.rules.event_pattern import DELETIONS
 from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
-from hsmctl.posture.rules.log_rules import DELETIONS
+from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Recipient, Trail, TrailBucket
+
+PAGER = (Recipient(arn=f"arn:aws:sns:{REGION}:{ACCOUNT}:pager"),)
 
 PROFILE = "arn:aws:iam::111122223333:instance-profile/app"
 
@@ -30,12 +33,17 @@ class FakeAccount:
     """Statements by principal."""
     trail: Trail = field(
         default_factory=lambda: Trail(
-            name="all", is_logging=True, has_management_events=True, is_validated=True, bucket="logs", kept_days=None
+            name="all",
+            is_logging=True,
+            is_validated=True,
+            owner=ACCOUNT,
+            home_region=REGION,
+            bucket=TrailBucket(name="logs"),
         )
     )
     alarm: MetricAlarm = field(
         default_factory=lambda: MetricAlarm(
-            name="sick", metric="HsmUnhealthy", dimensions={"ClusterId": CLUSTER}, notifies=True
+            name="sick", metric="HsmUnhealthy", dimensions={"ClusterId": CLUSTER}, recipients=PAGER
         )
     )
     kept_days: int | None = None
@@ -70,7 +78,7 @@ class FakeAccount:
         return AuditLogGroup(hsm_ids=frozenset(HSMS), kept_days=self.kept_days)
 
     def watches(self):
-        return (EventWatch(name="deletions", operations=DELETIONS),)
+        return (EventWatch(name="deletions", operations=DELETIONS, recipients=PAGER),)
 
     def subnets(self):
         return {
