@@ -16,6 +16,7 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
@@ -198,7 +199,7 @@ class PostureChecks(Service):
             "copies": self.copies_elsewhere,
             "stores": self.use(AwsKeyStores).all,
             "watches": records.watches,
-            "backups": self.plane.backups,
+            "backups": self.use(Backups).usable,
             "subnets": vpcs.subnets,
             "flow_logs": vpcs.flow_logs,
             "api_endpoints": vpcs.api_endpoints,

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from support.lab.emulated_aws import REGION, EmulatedAws
+from support.lab.emulated_aws import ACCOUNT, REGION, EmulatedAws
 from support.world import with_clients
 
+from hsmctl.aws.session import Caller
 from hsmctl.base.errors import Conflict
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.io.records import AwsAccountRecords
@@ -120,6 +122,7 @@ def test_only_conditions_that_stop_a_stolen_key_count(aws):
 def test_an_event_rule_reaches_somebody_once_its_topic_has_a_subscriber(aws):
     events, sns = aws.client("events"), aws.client("sns")
     records = AwsAccountRecords(with_clients(lambda service, _: aws.client(service)))
+    records.aws.identity = lambda *_: SimpleNamespace(caller=lambda: Caller(account=ACCOUNT, arn=""))
 
     def problems():
         return [to.problem for watch in records.watches() for to in watch.recipients]

@@ -26,8 +26,8 @@ def check(here: World, *words: str, rules: tuple[str, ...] = QUICK) -> Ran:
 def test_a_good_account_keeps_the_rules() -> None:
     ran = check(World())
     assert ran.code == ExitCode.OK
-    assert ran.out.splitlines()[0] == "✓ no rule broken, 6 kept"
-    assert ran.out.splitlines()[-1] == "✓ kept: IA-01, LG-01, IA-02, IA-04, BK-02, LG-05"
+    assert ran.out.splitlines()[0] == "✓ 6 passed"
+    assert ran.out.splitlines()[-1] == "✓ passed: IA-01, LG-01, IA-02, IA-04, BK-02, LG-05"
 
 
 def test_a_broken_rule_says_what_why_and_the_next_step() -> None:

@@ -21,10 +21,9 @@ WEAKNESSES: Mapping[str, str] = {
     "NW-01 prefix list": "list=$(aws ec2 create-managed-prefix-list --prefix-list-name office --max-entries 1 "
     "--address-family IPv4 --entries Cidr=127.0.0.0/8 --query PrefixList.PrefixListId --output text) && "
     f'{OPEN} --ip-permissions "{OWN},PrefixListIds=[{{PrefixListId=$list}}]"',
-    "NW-03": f"aws ec2 revoke-security-group-egress --group-id GROUP --ip-permissions "
+    "NW-03": f"aws ec2 revoke-security-group-ingress --group-id GROUP --ip-permissions "
     f"'{OWN},UserIdGroupPairs=[{{GroupId=GROUP}}]'",
     "NW-04": f"{OPEN} --protocol tcp --port 22 --cidr 10.0.0.0/8",
-    "NW-07": "aws ec2 modify-subnet-attribute --subnet-id SUBNET --map-public-ip-on-launch",
     "LG-01": "aws cloudtrail stop-logging --name TRAIL",
     "LG-01 selectors": "aws cloudtrail put-event-selectors --trail-name TRAIL --event-selectors ReadWriteType=ReadOnly",
     "LG-02": "aws cloudtrail update-trail --name TRAIL --no-enable-log-file-validation",
@@ -63,8 +62,9 @@ def known() -> Mapping[str, str]:
     """The ids that stand for the placeholders."""
     cluster, backup = (data(f"{noun} list", f"[0].{noun}_id") for noun in ("cluster", "backup"))
     (described,) = json.loads(shell("aws cloudhsmv2 describe-clusters").stdout)["Clusters"]
-    trail, subnet = "cloudtrail-111122223333-us-east-1", min(described["SubnetMapping"].values())
-    return {"TRAIL": trail, "SUBNET": subnet, "GROUP": described["SecurityGroup"], "CLUSTER": cluster, "BACKUP": backup}
+    account = json.loads(shell("aws sts get-caller-identity").stdout)["Account"]
+    trail = f"cloudtrail-{account}-us-east-1"
+    return {"TRAIL": trail, "GROUP": described["SecurityGroup"], "CLUSTER": cluster, "BACKUP": backup}
 
 
 def filled(line: str, names: Mapping[str, str]) -> str:

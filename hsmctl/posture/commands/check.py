@@ -12,7 +12,6 @@ from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Completed, TimeLimit
 from hsmctl.cli.session import Session
@@ -30,7 +29,7 @@ MARKS: Mapping[str, Mark] = {
     Severity.MEDIUM: Mark.ATTENTION,
     Severity.LOW: Mark.ATTRIBUTES,
 }
-"""The mark of a broken rule."""
+"""The mark of a failed rule."""
 _LEVELS: Mapping[str, Level] = {
     Severity.CRITICAL: Level.CRITICAL,
     Severity.HIGH: Level.CRITICAL,
@@ -114,19 +113,19 @@ def document(report: PostureReport) -> PostureShown:
 
 
 def _exit(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode:
-    """NO if a broken rule is medium or worse, PARTIAL if something is unknown."""
+    """NO if a failed rule is medium or worse, PARTIAL if something is unknown."""
     if any(row.outcome == PostureOutcome.BROKEN and row.severity != Severity.LOW for row in rows):
         return ExitCode.NO
     return ExitCode.PARTIAL if counts[PostureOutcome.UNKNOWN] else ExitCode.OK
 
 
 def _summary(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> str:
-    """`3 rules broken (1 critical, 2 high), 1 unknown, 30 kept`."""
+    """`3 failed (1 critical, 2 high), 1 unknown, 30 passed`."""
     broken = [row.severity for row in rows if row.outcome == PostureOutcome.BROKEN]
     severities = ", ".join(f"{broken.count(each)} {each}" for each in Severity if each in broken)
-    told = [f"{counted(len(broken), 'rule')} broken ({severities})" if broken else "no rule broken"]
-    told += [f"{counts[each]} {each}" for each in ("unknown", "waived", "kept") if counts[each]]
-    return ", ".join(told)
+    told = [f"{len(broken)} failed ({severities})"] if broken else []
+    told += [f"{counts[each]} {PostureOutcome(each).word}" for each in ("unknown", "waived", "kept") if counts[each]]
+    return ", ".join(told) or "no rule applies"
 
 
 def _row(result: PostureResult) -> PostureRuleRow:
@@ -168,10 +167,10 @@ def _lines(shown: PostureShown, page: Page) -> Iterator[str]:
     for outcome in (PostureOutcome.WAIVED, PostureOutcome.KEPT, PostureOutcome.NOT_APPLICABLE):
         rows = [row for row in shown.rules if row.outcome == outcome]
         if page.wide:
-            yield from (f"{_mark(row).glyph} {row.rule} {outcome}: {_evidence(row)}" for row in rows)
+            yield from (f"{_mark(row).glyph} {row.rule} {outcome.word}: {_evidence(row)}" for row in rows)
         elif rows:
             names = dict.fromkeys(row.rule for row in rows)
-            yield from wrapped(_mark(rows[0]).glyph, f"{outcome}: {', '.join(names)}".split(), page.width, 2)
+            yield from wrapped(_mark(rows[0]).glyph, f"{outcome.word}: {', '.join(names)}".split(), page.width, 2)
 
 
 def _names(shown: PostureShown) -> str:
@@ -219,7 +218,7 @@ def level(row: PostureRuleRow) -> Level:
 
 
 def _check(shown: PostureShown) -> Check:
-    """The verdict for monitoring; a broken rule counts more than an unknown one."""
+    """The verdict for monitoring; a failed rule counts more than an unknown one."""
     cases = [
         Case(
             labels={"rule": row.rule, "scope": row.scope, "severity": row.severity},

@@ -20,7 +20,7 @@ _AVAILABILITY = (
         _HIGH,
         "HSMs are in at least two zones",
         "if the only zone fails, no key can be used",
-        "",
+        "hsmctl hsm add CLUSTER",
         "CloudHSM user guide, best practices for cluster management; NIST SP 800-53 CP-6",
     ),
     rule(
