@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from dataclasses import field as attribute
 from enum import StrEnum
 
 from hsmctl.base.errors import UsageError
@@ -29,6 +30,7 @@ class Field:
     option: str
     """The option, such as --label; empty for a positional argument."""
     kind: FieldKind
+    label: str = ""
     spellings: tuple[str, ...] = ()
     """All names of the option, including short and old ones."""
     help: str = ""
@@ -39,6 +41,12 @@ class Field:
     """Whether several values may be given."""
     secret: bool = False
     """Whether the typed text is hidden."""
+    rare: bool = False
+    """Whether it is folded under Advanced."""
+    usual: str = ""
+    """What applies if it is left empty, in words."""
+    check: Callable[[str], str] = attribute(default=lambda _: "", compare=False)
+    """Returns what is wrong with a value; empty if nothing is."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +61,8 @@ class Form:
     """Whether the command changes anything; read-only contexts refuse such commands."""
     plans: bool
     """Whether the command makes a plan that must be confirmed."""
+    title: str = ""
+    """What it does, such as "Generate key"."""
 
     def field(self, name: str) -> Field | None:
         """Return the field with this name."""
@@ -80,26 +90,26 @@ def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
     """
     for field in form.fields:
         if field.required and not any(filled.get(field.name, ())):
-            raise UsageError(title(field), "a value is required", field.help)
+            raise UsageError(field.label, "a value is required", field.help)
     options = [word for field in form.fields if field.option for word in _option(field, filled.get(field.name, ()))]
     values = [value for field in form.fields if not field.option for value in filled.get(field.name, ()) if value]
-    return (*options, *(("--", *values) if any(value.startswith("-") for value in values) else values))
+    return (*options, "--", *values) if any(value.startswith("-") for value in values) else (*values, *options)
 
 
 def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> str:
     """Return the same command for a shell, with placeholders for missing values."""
-    blank = {field.name: (title(field).upper(),) for field in form.fields if field.required}
+    blank = {
+        field.name: ((field.option.removeprefix("--") or field.name).upper(),)
+        for field in form.fields
+        if field.required
+    }
     given = {name: values for name, values in filled.items() if any(values)}
     return shlex.join(("hsmctl", *begin, *form.path, *words(form, {**blank, **given})))
-
-
-def title(field: Field) -> str:
-    """Return the field's label."""
-    return field.option.removeprefix("--") or field.name.replace("_", " ")
 
 
 def _option(field: Field, values: Sequence[str]) -> Iterator[str]:
     if field.kind is FieldKind.FLAG:
         yield from (field.option for _ in values[:1])
     else:
-        yield from (f"{field.option}={value}" for value in values if value and [value] != [field.default])
+        for value in (each for each in values if each and each != field.default):
+            yield from (f"{field.option}={value}",) if value.startswith("-") else (field.option, value)

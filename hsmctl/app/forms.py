@@ -8,18 +8,20 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterator, Sequence
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 import click
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
+from hsmctl.app.form_labels import field_help, field_label, form_title
 from hsmctl.app.plans import playbook_of, with_warnings
 from hsmctl.app.root import MODULES, complaint
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.output import Output
-from hsmctl.cli.parameters import current_names
+from hsmctl.cli.parameters import current_names, is_rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, Shared, Verb
 
@@ -40,11 +42,22 @@ def form(path: Sequence[str]) -> Form:
     own = {str(each.name): each for each in command.params if not isinstance(each, Shared)}
     return Form(
         path=tuple(path),
+        title=form_title(path),
         help=(command.help or "").partition("\n\n")[0].replace("\n", " "),
         fields=tuple(_field(each) for name, each in own.items() if name not in _OURS),
         changes="break_glass" in own,
         plans="confirm" in own,
     )
+
+
+def command_in(typed: Sequence[str]) -> tuple[str, ...]:
+    """The command that these words begin with, by its own name; empty if they name none."""
+    found: Noun | Verb | None = import_module(MODULES[typed[0]]).noun if typed and typed[0] in MODULES else None
+    path = list(typed[:1])
+    while isinstance(found, Noun) and len(path) < len(typed):
+        found = found.get_command(None, typed[len(path)])
+        path.append(str(found.name) if found else "")
+    return tuple(path) if isinstance(found, Verb) else ()
 
 
 def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
@@ -105,18 +118,37 @@ def _field(parameter: click.Parameter) -> Field:
     default = parameter.default if isinstance(parameter.default, str) and parameter.default != "-" else ""
     reads = isinstance(parameter.type, click.Path) and parameter.type.allow_dash
     flag = isinstance(parameter, click.Option) and parameter.is_flag
+    choices = tuple(map(str, parameter.type.choices)) if isinstance(parameter.type, click.Choice) else ()
+    says, usual = field_help(parameter)
+    if isinstance(parameter.default, int) and not flag:
+        usual = str(parameter.default)
+    named = (each for each in choices if each.lower() == (default or usual).lower() and not parameter.multiple)
     return Field(
+        label=field_label(parameter),
+        rare=is_rare(parameter),
+        usual=usual,
+        check=partial(_wrong_with, parameter),
         name=str(parameter.name),
         option=current_names(parameter)[-1] if option else "",
         spellings=tuple(parameter.opts) if option else (),
         kind=FieldKind.FLAG if flag else _kind(parameter.type),
-        help=(parameter.help or "") if isinstance(parameter, click.Option) else "",
-        choices=tuple(map(str, parameter.type.choices)) if isinstance(parameter.type, click.Choice) else (),
+        help=says,
+        choices=choices,
         required=parameter.required or reads,
-        default="" if flag else default,
+        default="" if flag else next(named, default),
         several=parameter.multiple or parameter.nargs == -1,
         secret=isinstance(parameter, click.Option) and parameter.hide_input,
     )
+
+
+def _wrong_with(parameter: click.Parameter, value: str) -> str:
+    try:
+        parameter.type.convert(value, None, None)
+    except click.BadParameter as error:
+        return error.message
+    except (UsageError, ValueError) as error:
+        return str(error)
+    return ""
 
 
 def _kind(kind: click.ParamType[object]) -> FieldKind:

@@ -5,8 +5,9 @@ They continue when their screen is closed. What ends with hsmctl itself can be c
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
-from datetime import datetime
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
@@ -29,6 +30,8 @@ class RunningChange:
     """The current step, counted from 1."""
     step_began: datetime | None = None
     done: int = 0
+    took: Mapping[int, timedelta] = field(default_factory=dict)
+    """The time of each step that was finished in this run, by its number."""
     messages: tuple[tuple[datetime, str], ...] = ()
     ended: datetime | None = None
     error: HsmctlError | None = None
@@ -37,6 +40,11 @@ class RunningChange:
     def running(self) -> bool:
         """Whether it is still running."""
         return self.ended is None
+
+    def spent(self, number: int, now: datetime) -> timedelta | None:
+        """Return the time that a step took, or has taken so far; None if it did not run here."""
+        current = number == self.number > self.done and self.step_began
+        return (self.ended or now) - current if current else self.took.get(number)
 
     def state(self, number: int) -> StepState:
         """Return the state of a step."""
@@ -57,7 +65,7 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
         case StepProgress(_, text, _, _):
             return _saying(run, text, now)
         case StepDone(number, _):
-            return replace(run, done=number)
+            return replace(run, done=number, took={**run.took, number: now - (run.step_began or now)})
         case OperationFinished():
             return replace(_saying(run, "done", now), ended=now)
 

@@ -13,14 +13,17 @@ import click
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, confirm_and_apply, run_covered
+from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
+from hsmctl.screens.views.unavailable_command import is_undeclared
 from hsmctl.screens.widgets.completion import paths
+from hsmctl.screens.widgets.field_list import FieldList
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.window import TextWindow
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, title
-from hsmctl.base.errors import Denied, UsageError
+from hsmctl.app.form_choices import narrowed
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
 
@@ -29,6 +32,9 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
     from hsmctl.change.rules.plan import Plan
+
+
+_PLACEHOLDERS = frozenset(("CLUSTER", "FILE", "HOST", "ID", "KEY", "NAME", "NUMBER", "PATH", "REASON", "USER", "WHERE"))
 
 
 def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None = None) -> FieldValues:
@@ -45,9 +51,7 @@ def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None =
         if not name and not free:
             raise _refusal(form, f"unexpected argument {word}")
         values.setdefault(name or (free[0] if free[0].several else free.pop(0)).name, []).append(word)
-    for field in form.fields:
-        _check(form, field, values.get(field.name, ()))
-    return values
+    return {field.name: _checked(form, field, values[field.name]) for field in form.fields if field.name in values}
 
 
 def is_complete(form: Form, values: FieldValues) -> bool:
@@ -76,18 +80,51 @@ def _option(field: Field) -> click.Option:
     return click.Option(names, is_flag=True) if field.kind is FieldKind.FLAG else click.Option(names, multiple=True)
 
 
-def _check(form: Form, field: Field, values: Sequence[str]) -> None:
-    if len(values) > 1 and not field.several:
-        raise _refusal(form, f"{title(field)} takes one value")
-    for value in values:
-        if field.choices and value not in field.choices:
-            raise _refusal(form, f"{title(field)} {value} is not one of {', '.join(field.choices)}")
+def _checked(form: Form, field: Field, values: Sequence[str]) -> list[str]:
+    """Return the values, choices as the command spells them, without the placeholders of printed advice."""
+    name, choices = field.option or field.name, {each.lower(): each for each in field.choices}
+    given = [each for each in values if each not in _PLACEHOLDERS]
+    if len(given) > 1 and not field.several:
+        raise _refusal(form, f"{name} takes one value")
+    for value in given:
+        if choices and value.lower() not in choices:
+            raise _refusal(form, f"{name} {value} is not one of {', '.join(field.choices)}")
+    return [choices.get(value.lower(), value) for value in given]
+
+
+def _in_context(session: ContextSession, form: Form, text: str) -> str:
+    """Return the arguments without the options that name the context, region and profile that are in use.
+
+    Raises:
+        UsageError: they name others.
+    """
+    context = session.connection.context
+    here = {
+        "-c": context.name,
+        "--context": context.name,
+        "--region": session.fleet.region or context.region,
+        "--profile": context.profile,
+    }
+    own = {spelling for field in form.fields for spelling in field.spellings}
+    try:
+        words, kept = iter(shlex.split(text)), []
+    except ValueError as error:
+        raise _refusal(form, str(error)) from None
+    for word in words:
+        option, _, value = ("--context=lab" if word == "--lab" else word).partition("=")
+        if option not in here or option in own or "--" in kept:
+            kept.append(word)
+        elif (value := value or next(words, "")) != here[option]:
+            switch = f":region {value}" if option == "--region" else ":context"
+            raise UsageError(f"{option} {value}", "another one is in use here", f"switch with {switch} first")
+    return shlex.join(kept)
 
 
 def _refusal(form: Form, why: str) -> UsageError:
     return UsageError(" ".join(form.path), f"{why[:1].lower()}{why[1:]}".rstrip("."), "press : and ↑ to correct it")
 
 
+_NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap", "derive", "rename"))
 _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
 
@@ -106,7 +143,7 @@ def _read_form(path: Sequence[str]) -> Form:
 
 async def _opened(screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str) -> None:
     form = await call(partial(_read_form, command.form))
-    typed = typed_values(form, arguments, command.shorthand)
+    typed = typed_values(form, _in_context(screen.session, form, arguments), command.shorthand)
     named = {*typed, *(("keys",) if "terms" in typed else ())}
     rest = replace(form, fields=tuple(field for field in form.fields if field.name not in named))
     own = command in screen.commands
@@ -115,7 +152,9 @@ async def _opened(screen: BaseScreen, window: WaitWindow, command: UiCommand, ar
         return
     filled = {name: values for name, values in filled.items() if name not in named}
     run = _FormRun(screen, screen.session, window, form, filled, screen.form_subject(rest) if own else ())
-    at_once = (bool(arguments) or command.at_once) and is_complete(form, {**typed, **filled})
+    at_once = (bool(arguments) or command.at_once) and is_complete(form, {**typed, **filled}) and all(typed.values())
+    if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
+        at_once = not form.fields
     typed = {**_begun(screen, form), **typed}  # a file that is only guessed is shown before it is signed
     await (run.plan(typed) if at_once and form.plans else run.ask(typed, at_once=at_once))
 
@@ -133,41 +172,66 @@ class _FormRun:
     about: Sequence[Spans]
 
     async def plan(self, typed: FieldValues) -> None:
-        """Show the plan without the form."""
-        answer = await self.window.wait(call(partial(self._run, {**typed, **self.filled}), seconds=PLAN_SECONDS))
+        """Show the plan without the form; if the command refuses a value, the form."""
+        values = {**typed, **self.filled}
+        try:
+            answer = await self.window.wait(call(partial(self._run, values), seconds=PLAN_SECONDS))
+        except UsageError as error:
+            self.screen.hsmctl_app.key_queue.drop()
+            await self.ask(typed, refused=error)
+            return
         if answer is not None and answer.plan is not None:
-            await confirm_and_apply(self.screen, self.window, _given(answer.plan))
+            await self._confirm(answer.plan, values)
         else:
             self._finish(answer)
 
-    async def ask(self, typed: FieldValues, *, at_once: bool) -> None:
+    async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: UsageError | None = None) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
-        begin, suggest = (
-            context_options(self.session.connection.context),
-            partial(field_completion, self.screen, self.form),
-        )
+        suggest = partial(field_completion, self.screen, self.form)
         shown = FormWindow(
             self.form,
             self.filled,
             self._run,
-            begin=begin,
+            fields=lambda form: FieldList(form, typed, suggest=suggest, narrow=self._narrow, remark=self._remark()),
+            begin=context_options(self.session.connection.context),
             about=self.about,
-            typed=typed,
             at_once=at_once,
-            suggest=suggest,
+            refused=refused,
+            allowed=partial(changes_allowed, self.session, self.window) if self.form.changes else None,
         )
         answer = await self.window.ask(shown)
         if not isinstance(answer, FormAnswer) or answer.plan is None:
             self._finish(answer)
-        elif not await confirm_and_apply(self.screen, self.window, _given(answer.plan)):
-            await self.ask(shown.filled, at_once=False)
+        elif not await self._confirm(answer.plan, shown.filled):
+            await self.ask(shown.filled)
+
+    async def _confirm(self, plan: Plan, values: FieldValues) -> bool:
+        secret = {field.name for field in self.form.fields if field.secret}
+        shown = {name: given for name, given in values.items() if name not in secret}
+        line = command_line(self.form, shown, context_options(self.session.connection.context))
+        return await confirm_and_apply(self.screen, self.window, lambda: plan, line)
+
+    def _narrow(self, form: Form, values: FieldValues) -> Form:
+        name = next(iter({**values, **self.filled}.get("cluster", ())), "")
+        return narrowed(form, values, self.session.fleet.cluster(name) if name else None, lab=self.session.lab)
+
+    def _remark(self) -> Callable[[Field, str], Spans]:
+        """Return a function that says whether a listed key has the label that a new one is to get."""
+        taken = frozenset(self.screen.arguments(ArgumentKind.KEY) if self.form.path in _NEW_LABELS else ())
+
+        def remark(field: Field, value: str) -> Spans:
+            if not (field.name == "label" and value and taken):
+                return ()
+            if value in taken:
+                return sign(Mark.BAD), (" A key with this label exists", TextRole.PLAIN)
+            return sign(Mark.REPORTED), (" No listed key has this label", TextRole.MUTED)
+
+        return remark
 
     def _run(self, values: FieldValues) -> FormAnswer:
         from hsmctl.app import forms
 
         app = self.screen.hsmctl_app
-        if self.form.changes and not self.session.arming.armed:
-            raise Denied(" ".join(self.form.path), "changes are not allowed", "type :arm, then open the form again")
         app.approval_file = next(iter(values.get(_APPROVAL, ())), "") or app.approval_file
         return forms.fill(self.session.connection, self.form, values)
 
@@ -194,13 +258,9 @@ def _begun(screen: BaseScreen, form: Form) -> FieldValues:
     return {_APPROVAL: (path,)} if field and field.required and path else {}
 
 
-def _given(plan: Plan) -> Callable[[], Plan]:
-    return lambda: plan
-
-
 def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     """Show the output of a command."""
-    title = f"{' '.join(form.path)}{f' · exit {answer.code}' if answer.code else ''}"
+    title = f"{form.title}{f' · exit {answer.code}' if answer.code else ''}"
     screen.app.push_screen(TextWindow(title, list(_lines(answer.lines))))
 
 

@@ -10,23 +10,24 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.problem import Problem
-from hsmctl.screens.views.unavailable_command import read_line, why_refused
+from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.base_screen import BaseScreen
 
-_OWN_WAYS: Mapping[str, tuple[UiCommand, str]] = {
-    "sync hold set": (commands.HOLD, "Block deletions"),
-    "sync hold release": (commands.RELEASE, "Release the hold"),
-    "sync check": (commands.CHECK, "Check again"),
-    "sync evidence": (commands.EVIDENCE, "Save a file for AWS Support"),
-    "net explain": (commands.NET, "Show the blocked hop"),
-    "net probe": (commands.PROBE, "Test the connections"),
-    "backup list": (commands.BACKUPS, "List the backups"),
-    "cluster init": (commands.CEREMONY, "Initialize"),
-    "operation resume": (commands.RESUME, "Resume"),
+_TITLES: Mapping[str, str] = {
+    "sync hold set": "Block deletions",
+    "sync hold release": "Release the hold",
+    "sync check": "Check again",
+    "sync evidence": "Save a file for AWS Support",
+    "net explain": "Show the blocked hop",
+    "net probe": "Test the connections",
+    "backup list": "List the backups",
+    "operation resume": "Resume",
 }
-"""The shell commands that the UI does in a way of its own, not with their form."""
+"""What the UI's own ways do."""
+_DEEPER = ("cluster init", "kms key", "kms store", "user mfa")
+"""Commands with a third word. The tree of commands would know, but drawing a problem must not import it."""
 
 
 class Fix(NamedTuple):
@@ -49,12 +50,20 @@ def fix_of(problem: Problem) -> Fix | None:
     if not text.startswith("hsmctl "):
         return None
     line = text.removeprefix("hsmctl ").removeprefix("--lab ").partition(" or hsmctl ")[0].partition("; ")[0]
-    for path, (command, title) in _OWN_WAYS.items():
+    for path, command in OWN_WAYS.items():
         if f"{line} ".startswith(f"{path} "):
-            return Fix(title, f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
+            return Fix(_TITLES[path], f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
     steps = problem.details.steps if problem.details else ()
     title = next((each.title for each in steps if each.command == text), "")
-    return Fix(title or " ".join(reversed(line.split()[:2])).replace("-", " ").capitalize(), line, text)
+    return Fix(title or _title(line), line, text)
+
+
+def _title(line: str) -> str:
+    """Return the title of the command's form."""
+    from hsmctl.app.form_labels import form_title
+
+    words = line.split()
+    return form_title(words[: 3 if " ".join(words[:2]) in _DEEPER else 2])
 
 
 def _argument(command: UiCommand, rest: str) -> str:
@@ -70,12 +79,13 @@ async def open_fix(screen: BaseScreen, problem: Problem) -> None:
     """Run the fix; copy it if only a shell can; without one, show where the problem is."""
     fix = fix_of(problem)
     command, arguments = read_line(fix.line, screen.commands, screen) if fix and fix.line else (None, "")
-    if command and (why := why_refused(command, screen)):
-        screen.warn(why)
-    elif command:
+    why = why_refused(command, screen) if command else ""
+    if command and not why:
         await screen.perform(command, arguments)
     elif fix and fix.copied:
         screen.app.copy_to_clipboard(fix.copied)
-        screen.notify(f"Copied: {fix.copied}", markup=False)
+        screen.notify(f"Copied: {fix.copied}", title=why, markup=False)
+    elif why:
+        screen.warn(why)
     else:
         screen.open_problem(problem)

@@ -5,22 +5,23 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, RESUME
+from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, FIX, RESUME
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.views.base_screen import BaseScreen, Description
 from hsmctl.screens.views.plan_change import confirm_and_resume
-from hsmctl.screens.widgets.column import TableColumn, wrap_spans
-from hsmctl.screens.widgets.confirm_window import plan_lines as plan_lines
-from hsmctl.screens.widgets.detail import fact_lines, note_lines, side_by_side
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
+from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
+from hsmctl.screens.widgets.plan_text import capital, plan_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
 from textual import work
@@ -30,7 +31,7 @@ from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import OPERATIONS, STEPS, Mark
-from hsmctl.base.text_format import age, instant, lasting
+from hsmctl.base.text_format import age, counted, instant, lasting
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan
 
@@ -84,6 +85,13 @@ class OperationEntry:
         """When it was started."""
         return self.run.began if self.run else self.journaled.started_at if self.journaled else None
 
+    def took(self, now: datetime) -> timedelta | None:
+        """Return the time from its start to its end, or until now; None if that is not known."""
+        if self.running:
+            return now - self.began if self.began else None
+        ended = self.run.ended if self.run else self.journaled.updated_at if self.journaled else None
+        return ended - self.began if ended and self.began and not self.interrupted else None
+
     @property
     def error(self) -> str:
         """What went wrong; empty if nothing did."""
@@ -110,42 +118,48 @@ def state_lines(line: OperationEntry, width: int) -> Iterator[Spans]:
     """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
     reason = line.journaled.reason if line.journaled else ""
     if line.elsewhere:
-        yield from note_lines(sign(Mark.PENDING), f"running {line.elsewhere}", width)
+        yield from note_lines(sign(Mark.PENDING), f"Running {line.elsewhere}", width)
     elif line.error:
         yield from note_lines(sign(Mark.BAD), line.error, width)
     elif line.interrupted:
-        yield from note_lines(
-            sign(Mark.ATTENTION), "interrupted: it is not known whether the last step was completed", width
-        )
+        says = "Interrupted: it is not known whether the last step was completed"
+        yield from note_lines(sign(Mark.ATTENTION), says, width)
     elif reason:
-        yield from note_lines(sign(line.mark), f"{line.state}: {reason}", width)
+        yield from note_lines(sign(line.mark), f"{line.state.capitalize()}: {reason}", width)
     if line.interrupted:
-        words = " checks this and continues   ", TextRole.MUTED
-        yield (
-            ("   ", TextRole.PLAIN),
-            (":resume", TextRole.ACCENT),
-            words,
-            (":abandon REASON", TextRole.ACCENT),
-            (" closes the operation", TextRole.MUTED),
-        )
+        yield ("   ", TextRole.PLAIN), *keycap("f", "Check and resume"), *keycap(":abandon REASON", "Close it")
 
 
-def step_lines(line: OperationEntry, now: datetime) -> Iterator[Spans]:
-    """Show the steps, with the time spent on the current one and the usual time of later ones."""
-    for number, step in enumerate(line.plan.steps, 1):
+def step_lines(line: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
+    """Show the steps with the time they took and usually take, and a bar of both below the current one."""
+    for number, step in enumerate(line.plan.steps[after:], after + 1):
         state = line.step(number)
         at_it = line.running and state is StepState.UNCERTAIN
         mark = Mark.PENDING if at_it else STEPS[state]
-        since = f"   {age(now, line.run.step_began)}" if at_it and line.run and line.run.step_began else ""
-        usual = f"   usually {lasting(step.usual)}" if step.usual and state is not StepState.DONE else ""
-        yield (
-            (" ", TextRole.PLAIN),
-            sign(mark) if mark else (" ", TextRole.PLAIN),
-            (f" {number:>2}  ", TextRole.MUTED),
-            (step.says, role(mark) if mark not in (None, Mark.REPORTED) else TextRole.PLAIN),
-            (since, TextRole.STRONG),
-            (usual, TextRole.MUTED),
-        )
+        spent = line.run.spent(number, now) if line.run else None
+        usual = f"usually {lasting(step.usual)}" if step.usual and state is not StepState.DONE else ""
+        times = ", ".join(filter(None, (_whole(spent) if spent is not None else "", usual)))
+        its = TextRole.STRONG if at_it else role(mark) if mark not in (None, Mark.REPORTED) else TextRole.PLAIN
+        lead = SPACE, sign(mark) if mark else ("○", TextRole.MUTED), (f" {number:>2} ", TextRole.MUTED)
+        first, *more = wrap_spans((*lead, (capital(step.says), its)), width - len(times) - 2)
+        yield apart(first, ((times, TextRole.STRONG if at_it else TextRole.MUTED),), width)
+        yield from more
+        if at_it and spent is not None and step.usual:
+            yield _bar(spent / step.usual, width)
+
+
+def _bar(share: float, width: int) -> Spans:
+    """Show the time spent as a share of the usual time, which says nothing about the work that is left."""
+    late = " longer than usual" if share > 1 else ""
+    room = max(1, width - _INDENT - len(late))
+    full = min(room, round(share * room))
+    bar = ("━" * full, TextRole.WARN if late else TextRole.HEADING), ("─" * (room - full), TextRole.LINE)
+    return (" " * _INDENT, TextRole.PLAIN), *bar, (late, TextRole.WARN)
+
+
+def _whole(time: timedelta) -> str:
+    """Return a length of time, without fractions of a second."""
+    return lasting(timedelta(seconds=int(time.total_seconds())))
 
 
 def log_lines(line: OperationEntry) -> Iterator[Spans]:
@@ -156,31 +170,32 @@ def log_lines(line: OperationEntry) -> Iterator[Spans]:
 
 def operation_facts(line: OperationEntry) -> Iterator[Fact]:
     """Return who started it and when, and the ids it has created or found."""
-    yield "id", line.known_as
-    yield "started", instant(line.began)
-    yield "cluster", line.plan.cluster_id or ""
-    yield "region", line.plan.region
+    yield "ID", line.known_as
+    yield "Started", instant(line.began)
+    yield "Cluster", line.plan.cluster_id or ""
+    yield "Region", line.plan.region
     if line.journaled is not None:
-        yield "by", line.journaled.caller or line.journaled.os_user
+        yield "By", line.journaled.caller or line.journaled.os_user
         for name, value in line.journaled.found.items():
             if value and value != line.plan.cluster_id:
-                yield name.replace("_", " "), value.splitlines()[0]
+                yield capital(name.replace("_", " ")), value.splitlines()[0]
 
 
 _NONE: tuple[Spans, ...] = (
-    (("Nothing was changed from this machine yet.", TextRole.STRONG),),
-    (("This screen lists all changes with their steps and progress.", TextRole.MUTED),),
+    (("Every change is listed here, with its steps and progress.", TextRole.MUTED),),
     (
-        (":arm", TextRole.ACCENT),
-        ("  allows changes for 10 minutes; then use :add and :remove on a cluster", TextRole.MUTED),
+        ("2", TextRole.KEY),
+        (" lists the HSMs; there ", TextRole.MUTED),
+        ("+", TextRole.KEY),
+        (" adds one.", TextRole.MUTED),
     ),
 )
-
-
+_INDENT = 6
+_LOG = 5
+"""Least number of log lines shown."""
 _FRAME = 14
 """Columns that a window takes beside its text."""
-_ROOMY = 110
-"""Width from which facts are shown beside the steps."""
+_WINDOW = 110
 
 
 class OperationScreen(BaseScreen):
@@ -188,7 +203,8 @@ class OperationScreen(BaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
     reload_seconds = 5.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, RESUME, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, FILTER)
+    has_verdict = True
 
     def __init__(self, session: ContextSession) -> None:
         self._journaled: tuple[Operation, ...] = ()
@@ -203,6 +219,11 @@ class OperationScreen(BaseScreen):
         """The selected operation, if it is interrupted."""
         line = self.operations.current
         return line.journaled if line is not None and line.interrupted else None
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """Resuming is offered while an interrupted operation is selected."""
+        return (FIX._replace(label="resume"), ABANDON, *self.main_commands) if self.current else self.main_commands
 
     @property
     def selected_id(self) -> str | None:
@@ -223,6 +244,7 @@ class OperationScreen(BaseScreen):
         """Combine running changes with the journal, newest first."""
         self.operations.set_empty_text(_NONE if self._error is None else error_lines(self._error, self.size.width))
         self.operations.show(self._lines())
+        self.verdict.draw(self._verdict)
         self.detail.draw(self._detail)
 
     def tick(self) -> None:
@@ -273,7 +295,11 @@ class OperationScreen(BaseScreen):
                 first,
                 *_left_lines(leaves_behind(self.session.connection, line.journaled, ask_aws=False), width),
             ]
-        return line.plan.title, lines
+        return capital(line.plan.title), lines
+
+    async def action_fix(self) -> None:
+        """Resume the selected operation."""
+        await (self.perform(RESUME) if self.current else super().action_fix())
 
     def action_resume(self, name: str = "") -> None:
         """Resume the named operation, or the selected one."""
@@ -298,8 +324,8 @@ class OperationScreen(BaseScreen):
         try:
             closed = await call(lambda: connection.operations.abandon(operation.operation_id, reason))
             left = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
-            lines = _left_lines(left, min(self.size.width, _ROOMY) - _FRAME)
-            self.app.push_screen(TextWindow(f"abandoned: {closed.plan.title}", lines))
+            lines = _left_lines(left, min(self.size.width, _WINDOW) - _FRAME)
+            self.app.push_screen(TextWindow(f"Abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
             self.warn(error_text(error))
         self.hsmctl_app.look_anew()
@@ -323,29 +349,53 @@ class OperationScreen(BaseScreen):
         lines = [replace(line, elsewhere=self._elsewhere.get(line.operation_id, "")) for line in lines]
         return sorted(lines, key=lambda line: (not line.running, not line.interrupted, -_seconds(line.began)))
 
+    def _verdict(self, room: Size) -> list[Spans]:
+        lines, width = self.operations.rows.items, room.width
+        running, stopped = [each for each in lines if each.running], [each for each in lines if each.interrupted]
+        if self._error is not None:
+            return verdict_lines(Mark.UNPROVEN, "unknown", f"The journal cannot be read: {self._error}", width)
+        if stopped:
+            return verdict_lines(
+                Mark.ATTENTION, "interrupted", f"{counted(len(stopped), 'operation')} did not finish", width
+            )
+        if running:
+            says = f"{counted(len(running), 'operation')} in progress"
+            return verdict_lines(Mark.PENDING, "running", says, width, "esc does not stop it")
+        if self._at is None:
+            return verdict_lines(Mark.PENDING, "checking", "Reading the journal", width)
+        if lines and lines[0].error and lines[0].state != OperationState.ABANDONED:
+            return verdict_lines(Mark.ATTENTION, lines[0].state, "The last operation did not succeed", width)
+        return verdict_lines(
+            Mark.REPORTED, "idle", "No operation is running" if lines else "Nothing was changed yet", width
+        )
+
     def _detail(self, room: Size) -> list[Spans]:
         line = self.operations.current
         if line is None:
             return []
-        wide = room.width >= _ROOMY
-        width = room.width * 3 // 5 if wide else room.width
+        told = list(state_lines(line, room.width))
         now = self.session.connection.clock.now()
-        told = list(state_lines(line, width))
-        told += [*([()] if told else []), *step_lines(line, now), ()]
-        said = list(log_lines(line))[-max(1, room.height - len(told)) :]
-        if wide:
-            return side_by_side([*told, *said], fact_lines(operation_facts(line), room.width - width), width)
-        return [*told, *(said or fact_lines(operation_facts(line), room.width))]
+        steps = list(step_lines(line, now, room.width))
+        if line.running and line.done > 1 and len(told) + len(steps) > room.height:  # keep the current step in sight
+            folded = SPACE, sign(Mark.REPORTED), (f"    {line.done} steps done", TextRole.MUTED)
+            steps = [folded, *step_lines(line, now, room.width, after=line.done)]
+        told += [*([()] if told else []), *steps, (), *fact_lines(operation_facts(line), room.width)]
+        said = list(log_lines(line))[-max(_LOG, room.height - len(told) - 2) :]
+        return [*told, *(((), heading("Log", "UTC"), *said) if said else ())]
 
     def _columns(self) -> tuple[TableColumn[OperationEntry], ...]:
         def began(line: OperationEntry) -> str:
             return age(self.session.connection.clock.now(), line.began)
 
+        def took(line: OperationEntry) -> str:
+            time = line.took(self.session.connection.clock.now())
+            return "" if time is None else _whole(time)
+
         return (
             TableColumn(
                 heading=("OPERATION",),
                 text=lambda line: line.plan.title,
-                draw=lambda line: (sign(line.mark), (f" {line.plan.title}", TextRole.STRONG)),
+                draw=lambda line: (sign(line.mark), (f" {capital(line.plan.title)}", TextRole.PLAIN)),
                 width=30,
                 grows=True,
             ),
@@ -353,6 +403,7 @@ class OperationScreen(BaseScreen):
             TableColumn(
                 heading=("STEPS",), text=lambda line: f"{line.done}/{len(line.plan.steps)}", width=6, align_right=True
             ),
+            TableColumn(heading=("TIME",), text=took, width=10, align_right=True, from_width=90),
             TableColumn(
                 heading=("AGE",),
                 text=began,

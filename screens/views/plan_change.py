@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.session_group import context_name
 
 from hsmctl.app.plans import with_warnings
 from hsmctl.base.errors import HsmctlError
@@ -15,6 +16,7 @@ from hsmctl.change.rules.plan import Plan
 
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.state.context_session import ContextSession
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.views.base_screen import BaseScreen
     from hsmctl.screens.widgets.wait_window import WaitWindow
@@ -59,10 +61,12 @@ def run_covered(
     screen.run_worker(run(), group="plan", exclusive=True, description="")
 
 
-async def confirm_and_apply(screen: BaseScreen, window: WaitWindow, make: Callable[[], Plan]) -> bool:
+async def confirm_and_apply(
+    screen: BaseScreen, window: WaitWindow, make: Callable[[], Plan], command: str = ""
+) -> bool:
     """Make a plan with warnings about other activity, ask for confirmation, and apply it.
 
-    Returns whether it was confirmed.
+    `command` is the shell command that makes the plan. Returns whether it was confirmed.
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
@@ -77,10 +81,16 @@ async def confirm_and_apply(screen: BaseScreen, window: WaitWindow, make: Callab
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
-    confirmed = await window.ask(ConfirmWindow(plan)) if plan else None
+    confirmed = None
+    if plan:
+        cluster = screen.session.fleet.cluster(plan.cluster_id) if plan.cluster_id else None
+        where = context_name(screen.session)
+        confirmed = await window.ask(ConfirmWindow(plan, cluster=cluster, where=where, command=command))
+    if confirmed and not await changes_allowed(screen.session, window):
+        confirmed = None
     if confirmed is None:
         screen.notify(CANCELLED)
-    elif _still_armed(screen):
+    else:
         screen.table.select_next_new()
         _start(screen.hsmctl_app, screen.session.apply(confirmed))
     return confirmed is not None
@@ -90,18 +100,22 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
     done = {each.number for each in operation.steps if each.state is StepState.DONE}
-    confirmed = await window.ask(ConfirmWindow(operation.plan, operation.target, done))
-    if confirmed is None:
+    confirmed = await window.ask(
+        ConfirmWindow(operation.plan, operation.target, done, where=context_name(screen.session))
+    )
+    if confirmed is None or not await changes_allowed(screen.session, window):
         screen.notify(CANCELLED)
-    elif _still_armed(screen):
+    else:
         _start(screen.hsmctl_app, screen.session.resume(operation))
 
 
-def _still_armed(screen: BaseScreen) -> bool:
-    """Return whether changes are still allowed: the ten minutes may have ended while the plan was open."""
-    if not screen.session.arming.armed:
-        screen.warn("the time for changes is over; type :arm to allow them again")
-    return screen.session.arming.armed
+async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
+    """Ask whether changes are allowed, unless they are: the ten minutes may have ended while a window was open."""
+    from hsmctl.screens.widgets.allow_window import AllowWindow
+
+    if not session.arming.armed:
+        await window.ask(AllowWindow(session.arming, context_name(session)))
+    return session.arming.armed
 
 
 def _start(app: HsmctlApp, change: Coroutine[None, None, RunningChange]) -> None:

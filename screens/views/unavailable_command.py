@@ -1,15 +1,33 @@
-"""Find a typed command among those of all screens, and explain why one cannot be used now."""
+"""Find a typed command among those of all screens and of the shell, and explain why one cannot be used now."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.command import UiCommand, has_client_host, in_lab, needs_initialization
+from hsmctl.screens.state import command_list
+from hsmctl.screens.state.command import UiCommand, always, has_client_host, in_lab, needs_initialization
 from hsmctl.screens.views.registry import commands_by_screen
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.base_screen import BaseScreen
+
+
+OWN_WAYS: Mapping[str, UiCommand] = {
+    "sync hold set": command_list.HOLD,
+    "sync hold release": command_list.RELEASE,
+    "sync check": command_list.CHECK,
+    "sync evidence": command_list.EVIDENCE,
+    "net explain": command_list.NET,
+    "net probe": command_list.PROBE,
+    "backup list": command_list.BACKUPS,
+    "operation resume": command_list.RESUME,
+}
+"""The shell commands that the UI also does in a way of its own."""
+_SHELL_ONLY = re.compile(r"ui|completion|sync watch|metrics serve|config use-context|lab (up|down|reset|logs|env)")
+"""Commands that do not end, or that take away what the UI is showing."""
+_BEFORE_NOUN = re.compile(r"(?:(?:--lab|(?:-c|--context|--region|--profile)[ =]\S+) +)*")
 
 
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
@@ -38,17 +56,49 @@ def screen_of(name: str) -> str:
 
 
 def read_line(line: str, own: Sequence[UiCommand], screen: BaseScreen) -> tuple[UiCommand | None, str]:
-    """Return the command of a `:` line and its arguments. The shell's spelling counts too: `cluster scale --to 8`."""
-    line = line.removeprefix("hsmctl ").strip()
-    commands = reachable_commands(own, screen)
-    for command in commands:
-        spelling = " ".join(command.form)
-        if spelling and f"{line} ".startswith(f"{spelling} "):
-            return command, line.removeprefix(spelling).strip()
-    name, _, arguments = line.partition(" ")
+    """Return the command of a `:` line and its arguments. Every shell command counts too: `cluster scale --to 8`."""
+    line = line.strip().removeprefix("hsmctl ").strip()
+    before = found[0] if (found := _BEFORE_NOUN.match(line)) else ""
+    name, _, arguments = line.removeprefix(before).partition(" ")
+    commands, arguments = reachable_commands(own, screen), arguments.strip()
     exact = next((command for command in commands if name in (command.name, *command.aliases)), None)
+    words = [name, *arguments.split()]
+    if exact and not exact.takes and arguments.startswith("-"):  # such as `check --via login`
+        path = next((path for path, command in OWN_WAYS.items() if command.name == exact.name), name)
+        words, arguments = path.split(), f"{path.partition(' ')[2]} {arguments}"
     usable = [command for command in own if command.runs(screen)]
-    return exact or find_command(name, usable) or find_command(name, commands), arguments.strip()
+    short = exact or find_command(name, usable) or find_command(name, commands)
+    shell = _shell_command(words, commands) if arguments or not short else None
+    if shell is None or (exact and len(shell.form) == 1 and "-" not in (word[0] for word in arguments.split())):
+        return short, arguments
+    rest = "".join(arguments.split(maxsplit=len(shell.form) - 1)[len(shell.form) - 1 :])
+    if shell.form == ("operation", "resume"):
+        return command_list.RESUME, rest.partition(" ")[0]
+    return shell, f"{before}{rest}".strip()
+
+
+def is_undeclared(command: UiCommand) -> bool:
+    """Return whether this is a shell command that no screen declares."""
+    return command.name == " ".join(command.form)
+
+
+def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCommand | None:
+    """Return the command that opens the form of the shell command with which these words begin."""
+    from hsmctl.app import forms
+
+    path = forms.command_in(words)
+    if not path:
+        return None
+    if known := next((each for each in declared if each.form == path), None):
+        return known
+    form, name = forms.form(path), " ".join(path)
+    available = _in_shell if _SHELL_ONLY.fullmatch(name) else in_lab if path[0] == "lab" else always
+    changes = form.changes or (name in OWN_WAYS and OWN_WAYS[name].changes)
+    return UiCommand(name=name, help=form.help, form=path, changes=changes, available=available)
+
+
+def _in_shell(_: BaseScreen) -> bool:
+    return False
 
 
 def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
@@ -57,6 +107,8 @@ def why_unavailable(command: UiCommand, screen: BaseScreen) -> str:
         return ""
     if command.available(screen):
         return "the context is read-only"
+    if command.available is _in_shell:
+        return "run it in a shell"
     if command.available is in_lab:
         return "only in the lab"
     if command.available is has_client_host:

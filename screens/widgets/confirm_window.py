@@ -1,32 +1,36 @@
 """The window that shows a plan and asks for confirmation.
 
-Where something must be typed, the first such field has the focus, else Cancel. A plan that cannot be undone needs the
-last characters of an id, and enter applies it once they match. A condition that is not met can be waived with a reason,
-which is saved in the journal, or must be fixed first.
+Failed checks come first, then the steps and their effects. What cannot be undone and what must be compared are always
+in sight. Where something must be typed, the first such field has the focus, else Cancel. A plan that cannot be undone
+needs the last characters of an id. A check that failed can be waived with a reason, which is saved in the journal, or
+must be fixed first.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from textwrap import wrap
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import groupby
 from typing import ClassVar
 
-from hsmctl.screens.state.hints import ui_hint
-from hsmctl.screens.widgets.glyph import ROLES, Span, Spans, TextRole, content, role, sign
+from hsmctl.screens.widgets import plan_text
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import fit_text
+from hsmctl.screens.widgets.window import SHORT, Frame, answers
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
-from textual.containers import Horizontal, Vertical, VerticalScroll
-from textual.content import Content
+from textual.containers import HorizontalGroup, VerticalGroup
+from textual.events import Key, Mount
 from textual.screen import ModalScreen
-from textual.widgets import Button, Input, Static
+from textual.widgets import Button, Collapsible, Input, Static
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.base.marks import GRADES, Mark
-from hsmctl.base.text_format import counted, lasting
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.key.rules.change_steps import KeyAction
 
@@ -60,13 +64,8 @@ def _can_be_typed(name: str) -> bool:
     return bool(name) and name.isascii() and name.isprintable() and name == name.strip()
 
 
-_WINDOW = 110
-"""Largest width of the window."""
-_FRAME = 6
-_MARGIN = 8
-"""Width of the column for headings."""
-_TYPED = 6
-"""Number of characters to type."""
+_PINNED = 2
+"""Number of irreversible steps that stay in sight in a long plan: both halves of a key."""
 
 
 class ConfirmWindow(ModalScreen[Plan | None]):
@@ -74,72 +73,48 @@ class ConfirmWindow(ModalScreen[Plan | None]):
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    VERTICAL_BREAKPOINTS = SHORT
     AUTO_FOCUS = ""  # set when the window is mounted
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "dismiss(None)", "cancel", show=False),
-        Binding("left,right", "app.focus_next", "the other button", show=False),
-        Binding("down", "app.focus_next", "next field", show=False),
-        Binding("up", "app.focus_previous", "previous field", show=False),
+        Binding("right,down", "app.focus_next", "next field", show=False),
+        Binding("left,up", "app.focus_previous", "previous field", show=False),
         Binding("pagedown", "page(1)", "scroll down", show=False),
         Binding("pageup", "page(-1)", "scroll up", show=False),
     ]
 
-    def __init__(self, plan: Plan, target: str = "", done: Collection[int] = ()) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        target: str = "",
+        done: Collection[int] = (),
+        *,
+        cluster: Cluster | None = None,
+        where: str = "",
+        command: str = "",
+    ) -> None:
         """`target` is the id of what the plan changes; by default the plan's own.
 
-        `done` are the numbers of steps that are already done, if the plan is resumed.
+        `done` are the numbers of steps that are already done, if the plan is resumed. `cluster` is the one it changes,
+        `where` the context, and `command` the shell command that makes the plan.
         """
         super().__init__()
-        self._plan, self._done = plan, done
+        self._plan, self._done, self._cluster, self._command = plan, done, cluster, command
         self._whole = deleted_name(plan, done, target)
-        self._wanted = self._whole[-_TYPED:].lstrip()
-        possible = all(each.waiver for each in plan.unmet)
-        self._reasons = {name: _reason() for name in _waivers(plan)} if possible else {}
-        self._possible = possible
-        self._told = Static("", markup=False)
-        self._apply = Button("Apply", id="apply", compact=True, variant="error" if plan.destructive else "primary")
-        self._mismatch = Static("", markup=False)
+        self._wanted = self._whole[-CONFIRMED_BY:].lstrip()
+        self._possible = all(each.waiver for each in plan.unmet)
+        waivers = (each.waiver for each in plan.unmet if self._possible)
+        self._reasons = {name: Input(placeholder="saved in the journal", compact=True) for name in waivers}
+        self._opened = 0.0
+        title = plan_text.capital(plan.title)
+        verb = title.partition(" ")[0]
+        does = verb if self._whole and verb.istitle() else "Apply"
+        self._apply = Button(does, "error" if self._whole else "primary", id="apply", compact=True)
+        self._frame = Frame(f"{title} ({where})" if where else title, (), "-grave" if self._whole else "")
+        self._failed = _part(lambda width: plan_text.check_lines(_failed(self.plan), width), "apart")
+        self._pinned = _part(self._final_lines, "pinned -bad")
+        self._verdict = Static(id="verdict")
         self._typed = Input(id="typed", compact=True)
-
-    def compose(self) -> ComposeResult:
-        """The plan, the reasons it needs, the text to type, and two buttons."""
-        with Vertical(classes="-grave" if self._plan.destructive else "") as window:
-            window.border_title = Content(self._plan.title)
-            with VerticalScroll(can_focus=False):
-                yield self._told
-            for name, reason in self._reasons.items():
-                with Horizontal(classes="waiver"):
-                    yield Static(content([_waiving(name)]), markup=False)
-                    yield reason
-            if not self._possible:
-                yield Static(content([_stuck(self._plan)]), markup=False)
-            if self._wanted and self._possible:
-                yield Static(content([self._asking()]), markup=False)
-                yield Horizontal(self._typed, self._mismatch, id="confirmation")
-            with Horizontal(id="answers"):
-                yield Button("Cancel", id="cancel", compact=True)
-                if self._possible:
-                    yield self._apply
-
-    def on_mount(self) -> None:
-        """Put the cursor where something must be typed, else on Cancel."""
-        self._judge()
-        self.set_focus(next(iter(self._missing()), self.query_one("#cancel")))
-
-    def on_resize(self) -> None:
-        """Wrap the plan to the new width."""
-        self._judge()
-        self.call_after_refresh(self._fit)
-
-    def action_page(self, by: int) -> None:
-        """Scroll the plan."""
-        told = self.query_one(VerticalScroll)
-        told.scroll_relative(y=by * max(1, told.size.height - 1), animate=False)
-
-    def _fit(self) -> None:
-        """Keep the buttons visible, and say how to scroll if the plan is longer than the window."""
-        words = "pgup pgdn scroll · esc cancels" if fit_text(self) else "esc cancels"
-        self.query_one(Vertical).border_subtitle = words
 
     @property
     def plan(self) -> Plan:
@@ -147,18 +122,89 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         typed = {name: reason.value.strip() for name, reason in self._reasons.items()}
         return self._plan.waiving({name: reason for name, reason in typed.items() if reason})
 
-    def _asking(self) -> Spans:
-        whose = "" if self._whole == self._wanted else f", the end of {self._whole}"
-        asks = (" cannot be undone · to confirm, type ", TextRole.WARN)
-        return sign(Mark.ATTENTION), asks, (self._wanted, TextRole.STRONG), (whose, TextRole.WARN)
+    def compose(self) -> ComposeResult:
+        """The plan, which scrolls; below it what must be seen and typed, and the buttons."""
+        plan, done = self._plan, self._done
+        passed = [each for each in plan_text.checks_of(plan) if each.holds and not plan_text.to_compare(each)]
+        with self._frame:
+            if _failed(plan):
+                yield self._failed
+            yield _part(lambda _: [plan_text.heading("What happens")])
+            for final, steps in groupby(enumerate(plan.steps, 1), lambda each: plan_text.is_final(each, done)):
+                yield _part(partial(plan_text.step_lines, list(steps), done=done), "-bad" if final else "")
+            effects = partial(plan_text.effect_lines, plan, cluster=self._cluster)
+            if any(effects(0)):
+                yield _part(effects, "effects")
+            with VerticalGroup(classes="folds"):
+                if passed:
+                    title = f"✓ {len(passed)} of {counted(len(passed) + len(_failed(plan)), 'check')} passed"
+                    yield _fold(title, partial(plan_text.check_lines, passed))
+                if plan.permissions or self._command:
+                    names = ("IAM permissions",) * bool(plan.permissions) + ("command line",) * bool(self._command)
+                    lines = partial(plan_text.permission_lines, plan, command=self._command)
+                    yield _fold(plan_text.capital(" and ".join(names)), lines)
+            with VerticalGroup(classes="foot"):
+                yield from self._foot()
+
+    def _foot(self) -> ComposeResult:
+        yield self._pinned
+        yield _part(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
+        for name, reason in self._reasons.items():
+            asks = sign(Mark.ATTENTION), (" Reason for ", TextRole.PLAIN), (f"{name}  ", TextRole.WARN)
+            yield HorizontalGroup(Static(content([asks])), reason, classes="waiver")
+        cancel = Button("Cancel", id="cancel", compact=True)
+        if not self._possible:
+            final = counted(sum(not each.waiver for each in _failed(self._plan)), "failed check")
+            yield Static(content([(sign(Mark.BAD), (f" {final} cannot be waived: fix this first", TextRole.PLAIN))]))
+        elif self._wanted:
+            words = ("Type ", TextRole.PLAIN), (self._wanted, TextRole.WARN), (" to confirm", TextRole.PLAIN)
+            yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
+        yield answers(cancel, self._apply) if self._possible else answers(cancel)
+
+    def on_mount(self, event: Mount) -> None:
+        """Put the cursor where something must be typed, else on Cancel."""
+        self._opened = event.time
+        self._judge()
+        self.set_focus(next(iter(self._missing()), self.query_one("#cancel")), scroll_visible=False)
+        self.watch(self._frame, "show_vertical_scrollbar", self._fit)
+
+    def on_resize(self) -> None:
+        """Try whether the plan fits now."""
+        self._pinned.display = False
+        self.call_after_refresh(self._fit)
+
+    def on_key(self, event: Key) -> None:
+        """Apply the plan with ^j, unless that was pressed before the plan could be seen."""
+        if event.key == "ctrl+j" and event.time > self._opened:
+            self._submit()
+
+    def action_page(self, by: int) -> None:
+        """Scroll the plan."""
+        seen = self._frame.size.height - self.query_one(".foot").outer_size.height
+        self._frame.scroll_relative(y=by * max(1, seen - 2), animate=False)
+
+    def _fit(self) -> None:
+        """If the plan is longer than the window, keep what cannot be undone in sight, and say how to scroll."""
+        long = self._frame.show_vertical_scrollbar
+        self._pinned.display = long and bool(self._whole)
+        applies = f"{'enter' if self._wanted else '^j'} {str(self._apply.label).lower()}"
+        keys = (*(applies,) * self._possible, *("pgup pgdn scroll",) * long, "tab details", "esc cancel")
+        self._frame.name_keys(keys)
+
+    def _final_lines(self, width: int) -> Iterator[Spans]:
+        final = [each for each in enumerate(self._plan.steps, 1) if plan_text.is_final(each, self._done)]
+        yield from plan_text.step_lines(final[:_PINNED], width)
+        if more := len(final[_PINNED:]):
+            yield ((f"   and {counted(more, 'more step')} that cannot be undone", TextRole.BAD),)
 
     @on(Input.Changed)
     def _judge(self) -> None:
         """Show the waived conditions, and enable the Apply button once nothing is missing."""
-        plan = self.plan
-        self._mismatch.update("", layout=False)
-        self._told.update(content(plan_lines(plan, min(_WINDOW, self.app.size.width) - _FRAME, self._done)))
-        self._apply.disabled = bool(plan.unmet) or not self._matches
+        self._failed.update()
+        whose = "" if self._whole == self._wanted else f"the end of {self._whole}"
+        said = (sign(Mark.REPORTED), (" matches", TextRole.PLAIN)) if self._matches else ((whose, TextRole.MUTED),)
+        self._verdict.update(content([said]), layout=False)
+        self._apply.disabled = bool(self.plan.unmet) or not self._matches
 
     @property
     def _matches(self) -> bool:
@@ -176,104 +222,40 @@ class ConfirmWindow(ModalScreen[Plan | None]):
     @on(Input.Submitted)
     def _entered(self, event: Input.Submitted) -> None:
         """Apply the plan if the last field was the confirmation; else go on to what is missing."""
+        if event.input is self._typed:
+            self._submit()
+        else:
+            self.set_focus(next(iter(self._missing()), self._apply))
+
+    @on(Button.Pressed, "#apply")
+    def _submit(self) -> None:
+        """Apply the plan, or go to what is missing."""
         missing = self._missing()
-        if not missing and event.input is self._typed and not self._apply.disabled:
-            self.dismiss(self.plan)
+        if not missing:
+            if self._possible and self.is_active:
+                self.dismiss(self.plan)
             return
-        if event.input is self._typed and not self._matches:
-            typed = f"{event.value} does not match" if event.value else "nothing was typed"
-            self._mismatch.update(content([((f"{typed}; type {self._wanted} to confirm", TextRole.BAD),)]))
+        if missing[0] is self._typed:
+            typed = f"{self._typed.value} does not match" if self._typed.value else "nothing was typed"
+            self._verdict.update(content([(sign(Mark.BAD), (f" {typed}", TextRole.BAD))]))
             self._typed.select_all()
-        self.set_focus(missing[0] if missing else self._apply)
+        self.set_focus(missing[0])
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:
         self.dismiss(None)
 
-    @on(Button.Pressed, "#apply")
-    def _applied(self) -> None:
-        self.dismiss(self.plan)
+
+def _failed(plan: Plan) -> Sequence[Precondition]:
+    return [each for each in plan_text.checks_of(plan) if not each.holds]
 
 
-def _waivers(plan: Plan) -> Sequence[str]:
-    """Return the options that waive the unmet conditions, each once."""
-    return tuple(dict.fromkeys(each.waiver for each in plan.unmet))
+def _part(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:
+    """Return a widget with the lines that are made for its width."""
+    part = Detail(classes=classes)
+    part.draw(lambda room: lines(room.width))
+    return part
 
 
-def _reason() -> Input:
-    return Input(placeholder="saved in the journal", compact=True, select_on_focus=False)
-
-
-def _waiving(name: str) -> Spans:
-    """Label the field for a reason with the command-line option that takes it."""
-    return sign(Mark.ATTENTION), (f" {name}, reason: ", TextRole.WARN)
-
-
-def _stuck(plan: Plan) -> Spans:
-    """Explain that some conditions cannot be waived."""
-    final = sum(not each.waiver for each in _told(plan.unmet))
-    words = f" {counted(final, 'condition')} cannot be waived: fix this first"
-    return sign(Mark.BAD), (words, TextRole.PLAIN)
-
-
-def _told(all_of: Iterable[Precondition]) -> Iterable[Precondition]:
-    """Drop repeated conditions: each removal has the same ones."""
-    return {(each.what, each.why): each for each in all_of}.values()
-
-
-def plan_lines(plan: Plan, width: int, done: Collection[int] = ()) -> Iterator[Spans]:
-    """Show a plan: conditions, steps, warnings, cost and permissions."""
-    own = [each for step in plan.steps for each in step.preconditions]
-    for index, each in enumerate(_told((*plan.preconditions, *own))):
-        yield from _precondition(each, "before" if index == 0 else "", width)
-    yield ()
-    for number, step in enumerate(plan.steps, 1):
-        yield from _step(number, step, width, done=number in done)
-    for warning in plan.warnings:
-        yield from _wrapped(("", TextRole.MUTED), sign(Mark.ATTENTION), warning, TextRole.WARN, width)
-    if plan.cost:
-        yield from _wrapped(("cost", TextRole.MUTED), None, plan.cost, TextRole.PLAIN, width)
-    if plan.permissions:
-        yield from _wrapped(("needs", TextRole.MUTED), None, " ".join(plan.permissions), TextRole.MUTED, width)
-
-
-def precondition_sign(each: Precondition) -> Mark:
-    """Return whether the condition is met and how that is known, as a symbol."""
-    if each.holds:
-        return GRADES.get(each.grade, Mark.REPORTED)
-    if each.waived:
-        return Mark.ATTENTION
-    return Mark.UNPROVEN if each.unknown else Mark.BAD
-
-
-def _precondition(each: Precondition, head: str, width: int) -> Iterator[Spans]:
-    why = f": {each.why}" if each.why else ""
-    mark = precondition_sign(each)
-    loud = TextRole.PLAIN if each.holds else role(mark)
-    yield from _wrapped((head, TextRole.MUTED), sign(mark), f"{each.what}{why}", loud, width)
-    if each.waived:
-        yield from _wrapped(("", TextRole.MUTED), None, f"  waived: {each.waived}", TextRole.PLAIN, width)
-    elif not each.holds and each.fix:
-        yield from _wrapped(("", TextRole.MUTED), None, f"  fix: {ui_hint(each.fix)}", TextRole.ACCENT, width)
-
-
-def _step(number: int, step: Step, width: int, *, done: bool) -> Iterator[Spans]:
-    """Show a step: done, irreversible, or its usual duration."""
-    final = step.effect is Effect.DESTROY and not done
-    mark = sign(Mark.REPORTED) if done else sign(Mark.ATTENTION) if final else (" ", TextRole.PLAIN)
-    its = TextRole.MUTED if done else TextRole.STRONG if final else TextRole.PLAIN
-    after = "   done" if done else f"   usually {lasting(step.usual)}" if step.usual else ""
-    *lines, last = wrap(f"{step.says}{after}", max(20, width - _MARGIN), break_on_hyphens=False)
-    told, tail = last.removesuffix(after), after if last.endswith(after) else ""
-    for index, line in enumerate((*lines, told)):
-        head = (mark, (f"{number:>5}  ", TextRole.MUTED)) if index == 0 else ((" " * _MARGIN, TextRole.PLAIN),)
-        yield *head, (line, its), (tail if index == len(lines) else "", TextRole.MUTED)
-
-
-def _wrapped(head: Span, mark: Span | None, text: str, its: TextRole, width: int) -> Iterator[Spans]:
-    """Show a heading, a symbol and text; continuation lines are indented."""
-    lead = " " * _MARGIN + ("  " if mark else "")
-    first, *more = wrap(text, max(20, width - len(lead)), break_on_hyphens=False) or [""]
-    own = (mark, (" ", TextRole.PLAIN)) if mark else ()
-    yield (head[0].ljust(_MARGIN), head[1]), *own, (first, its)
-    yield from (((lead, TextRole.PLAIN), (line, its)) for line in more)
+def _fold(title: str, lines: Callable[[int], Iterable[Spans]]) -> Collapsible:
+    return Collapsible(_part(lines), title=title, collapsed_symbol="►", expanded_symbol="▼")

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import Frame
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
-from textual.containers import Vertical
-from textual.content import Content
 from textual.screen import ModalScreen
 from textual.widgets import Input, Static
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
 
@@ -24,34 +25,43 @@ class PasswordWindow(ModalScreen[Secret | None]):
     """The window. It returns the password, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss(None)", "cancel", show=False)]
+    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("escape", "dismiss(None)", "cancel", show=False),
+        Binding("ctrl+j", "submit", "submit", show=False),
+    ]
 
     def __init__(self, prompt: Prompt) -> None:
         super().__init__()
         self._prompt = prompt
         self._first: Secret | None = None
         """The first entry of a new password."""
-        self._note = Static("", markup=False)
+        self._typed = Input(password=True, compact=True)
+        new = prompt.kind is PromptKind.NEW_PASSWORD
+        says = "8 to 32 characters. You will type it twice." if new else "It is not shown and not saved."
+        self._note = Static(content([((says, TextRole.MUTED),)]))
 
     def compose(self) -> ComposeResult:
         """A field that hides what is typed."""
-        with Vertical() as window:
-            window.border_title = Content(self._prompt)
-            window.border_subtitle = "enter submits · esc cancels"
-            yield Input(password=True, compact=True)
-            if self._prompt.kind is PromptKind.NEW_PASSWORD:
-                yield self._note
+        with Frame(self._prompt[:1].upper() + self._prompt[1:], ("enter submit", "esc cancel")):
+            yield self._typed
+            yield self._note
 
     def on_mount(self) -> None:
         """Start the time limit."""
         self.set_timer(PATIENCE, lambda: self.dismiss(None))
 
-    def on_input_submitted(self, event: Input.Submitted) -> None:
+    def on_input_submitted(self) -> None:
+        """Submit with enter, too."""
+        self.action_submit()
+
+    def action_submit(self) -> None:
         """Return the password and clear the field."""
-        value, event.input.value = event.value, ""
+        value, self._typed.value = self._typed.value, ""
         missing = self._missing(value) if self._prompt.kind is PromptKind.NEW_PASSWORD else ""
         if missing:
-            self._note.update(missing)
+            mark = Mark.BAD if self._first is None else Mark.REPORTED
+            self._note.update(content([(sign(mark), (f" {missing}", TextRole.PLAIN))]))
         else:
             self.dismiss(Secret(value) if value else None)
 

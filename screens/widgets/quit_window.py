@@ -7,12 +7,13 @@ from typing import ClassVar
 
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.plan_text import capital
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import fit_text
+from hsmctl.screens.widgets.window import Frame, answers
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
-from textual.containers import Horizontal, Vertical, VerticalScroll
+from textual.containers import VerticalGroup
 from textual.screen import ModalScreen
 from textual.widgets import Button, Static
 
@@ -28,6 +29,7 @@ class QuitWindow(ModalScreen[bool]):
     AUTO_FOCUS = "#cancel"
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "dismiss(False)", "do not quit", show=False),
+        Binding("ctrl+j", "dismiss(True)", "quit", show=False),
         Binding("left,right", "app.focus_next", "the other button", show=False),
     ]
 
@@ -38,22 +40,16 @@ class QuitWindow(ModalScreen[bool]):
 
     def compose(self) -> ComposeResult:
         """Running changes, what will happen to them, and two buttons."""
-        with Vertical() as window:
-            window.border_title = f"{counted(len(self._runs) + len(self._commands), 'change')} still running"
-            with VerticalScroll(can_focus=False):
-                yield Static(content(self._lines()), markup=False)
-            with Horizontal(id="answers"):
-                yield Button("Stay", id="cancel", compact=True)
-                yield Button("Quit", id="apply", compact=True, variant="error")
-
-    def on_resize(self) -> None:
-        """Keep the buttons visible."""
-        self.call_after_refresh(fit_text, self)
+        title = f"{counted(len(self._runs) + len(self._commands), 'change')} still running"
+        stay, leave = Button("Stay", id="cancel", compact=True), Button("Quit", "error", id="apply", compact=True)
+        with Frame(title, ("^j quit", "esc stay")):
+            yield Static(content(self._lines()), markup=False)
+            yield VerticalGroup(answers(stay, leave), classes="foot")
 
     def _lines(self) -> Iterator[Spans]:
         for run in self._runs:
             step = f"  step {run.number} of {len(run.plan.steps)}"
-            yield sign(Mark.PENDING), (f" {run.plan.title}", TextRole.STRONG), (step, TextRole.MUTED)
+            yield sign(Mark.PENDING), (f" {capital(run.plan.title)}", TextRole.STRONG), (step, TextRole.MUTED)
             if run.operation_id:
                 yield (("  hsmctl operation resume ", TextRole.ACCENT), (run.operation_id, TextRole.ACCENT))
         for command in self._commands:
@@ -61,7 +57,7 @@ class QuitWindow(ModalScreen[bool]):
         yield ()
         yield (("Steps already started continue in AWS or on the HSM. No further step is started.", TextRole.PLAIN),)
         if self._runs:
-            yield (("To continue an operation later, open :operation and type :resume.", TextRole.PLAIN),)
+            yield (("To continue an operation later, press x and then f.", TextRole.PLAIN),)
         if self._commands:
             yield (
                 (

@@ -37,7 +37,7 @@ class WaitWindow(ModalScreen[None]):
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "cancel", "cancel", show=False)]
 
-    def __init__(self, what: str = "checking what the change needs") -> None:
+    def __init__(self, what: str = "Checking what the change needs") -> None:
         super().__init__(classes=f"{COVER} -unseen")
         self._what = what
         self._escaped: Future[None] | None = None
@@ -57,7 +57,7 @@ class WaitWindow(ModalScreen[None]):
     def compose(self) -> ComposeResult:
         """One line."""
         with Vertical() as window:
-            window.border_subtitle = "esc cancels"
+            window.border_subtitle = "esc cancel"
             yield Static(content([(sign(Mark.PENDING), (f" {self._what}", TextRole.PLAIN))]), markup=False)
 
     def action_cancel(self) -> None:

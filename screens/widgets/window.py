@@ -1,19 +1,42 @@
-"""What windows share: the base of those that are only read, the window with all details of one thing, and sizing."""
+"""What windows share: their frame and buttons, the base of those that are only read, and the window with a text."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from hsmctl.screens.widgets.glyph import ROLES, Spans, content
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
-from textual.containers import Vertical, VerticalScroll
+from textual.containers import HorizontalGroup, VerticalScroll
 from textual.content import Content
 from textual.events import Click
 from textual.screen import ModalScreen
-from textual.widgets import Static
+from textual.widgets import Button, Static
+
+from hsmctl.base.text_format import printable
+
+SHORT = [(0, "-short"), (36, "-tall")]
+"""The CSS classes that a window gets from a height of the terminal on."""
+
+
+class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
+    """A window's frame, with its keys in the lower edge. Its content scrolls, except a child of the class `foot`."""
+
+    def __init__(self, title: str, keys: Sequence[str], classes: str = "") -> None:
+        super().__init__(classes=classes)
+        self.border_title = Content(printable(title))
+        self.name_keys(keys)
+
+    def name_keys(self, keys: Sequence[str]) -> None:
+        """Show these keys, each with what it does."""
+        self.border_subtitle = " · ".join(keys)
+
+
+def answers(*buttons: Button) -> HorizontalGroup:
+    """Return the row of a window's buttons."""
+    return HorizontalGroup(*buttons, id="answers")
 
 
 class ReadingWindow(ModalScreen[None]):
@@ -48,7 +71,7 @@ class TextWindow(ReadingWindow):
         """The title and the text."""
         with VerticalScroll() as window:
             window.border_title = Content(self._heading)
-            window.border_subtitle = "esc closes · y copies" if self._subject else "esc closes"
+            window.border_subtitle = "y copies · esc closes" if self._subject else "esc closes"
             yield Static(self._text, markup=False)
 
     def action_copy(self) -> None:
@@ -56,19 +79,3 @@ class TextWindow(ReadingWindow):
         if self._subject:
             self.app.copy_to_clipboard(self._subject)
             self.notify(f"copied {self._subject}", markup=False)
-
-
-_SHARE = 0.9
-"""Largest share of the screen's height."""
-_LEAST = 3
-"""Least number of text lines."""
-
-
-def fit_text(window: ModalScreen[Any]) -> bool:
-    """Give the text the height that is left. Returns whether some text is hidden."""
-    frame, text = window.query_one(Vertical), window.query_one(VerticalScroll)
-    others = [each for each in frame.children if each is not text]
-    taken = sum(each.outer_size.height + each.styles.margin.height for each in others) + frame.gutter.height
-    room = max(_LEAST, int(window.app.size.height * _SHARE) - taken)
-    text.styles.max_height = room
-    return sum(each.outer_size.height for each in text.children) > room

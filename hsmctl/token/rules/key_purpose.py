@@ -73,6 +73,12 @@ def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
     return tuple(use for use in POSSIBLE_USES[object_class] if ciphers or use in ("sign", "verify", "derive"))
 
 
+def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
+    """The purposes that fit a key type, the default first."""
+    default = _DEFAULTS.get(kind, Purpose.SIGN)
+    return default, *(purpose for purpose in Purpose if kind in _KINDS[purpose] and purpose is not default)
+
+
 def attributes_for(
     kind: KeyKind, purpose: Purpose | None = None, named: Mapping[str, bool] | None = None
 ) -> dict[str, dict[str, bool]]:

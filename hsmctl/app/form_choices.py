@@ -1,0 +1,81 @@
+"""The choices of a form: their names for people, and which of them fit the cluster and the other fields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.token.rules.cloudhsm import CloudHsm
+from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
+from hsmctl.token.rules.key_purpose import purposes_of
+from hsmctl.token.rules.replica import Replica
+
+_NAMES: Mapping[str, Mapping[str, tuple[str, str]]] = {
+    "kind": {
+        "aes": ("AES", ""),
+        "generic": ("Generic (HMAC)", ""),
+        "rsa": ("RSA", ""),
+        "ec": ("Elliptic curve", ""),
+        "ed25519": ("Ed25519", ""),
+        "x25519": ("X25519", ""),
+        "ml-dsa": ("ML-DSA", ""),
+    },
+    "purpose": {
+        "sign": ("Signing", "signs code and documents"),
+        "tls": ("TLS server", "signs handshakes"),
+        "kek": ("Key wrapping", "wraps and unwraps other keys"),
+        "data": ("Encryption", "encrypts and decrypts data"),
+        "jwt": ("JWT", "signs tokens"),
+        "ca": ("Certificate authority", "signs certificates"),
+        "hmac": ("HMAC", "authenticates messages"),
+        "agree": ("Key agreement", "derives secrets (ECDH)"),
+    },
+    "role": {"admin": ("Admin", "manages users"), "crypto-user": ("Crypto user", "owns and uses keys")},
+    "via": {
+        "control": ("AWS only", "key counts from CloudWatch"),
+        "host": ("Client host", "also what cloudhsm-cli reports"),
+        "login": ("Login", "also the keys of a crypto user"),
+    },
+}
+"""By field and value: a name, and what the choice means."""
+_USUAL_SIZES = {KeyKind.RSA: ("2048", "3072", "4096"), KeyKind.GENERIC: ("256", "384", "512")}
+"""For the types with more sizes than a form can show."""
+
+
+def choice_words(field: Field, value: str) -> tuple[str, str]:
+    """The name of a choice and its meaning. Another command's option of the same name may mean something else."""
+    known = _NAMES.get(field.name, {})
+    if not value:
+        return "Default", ""
+    fits = field.name != "purpose" or known.keys() >= set(field.choices)
+    return known.get(value, (value, "")) if fits else (value, "")
+
+
+def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool) -> Form:
+    """The form with only the choices that these values and this cluster allow; None stands for any token."""
+    fields = {field.name: field for field in form.fields}
+    if "via" in fields and not lab:
+        fields["via"] = _only(fields["via"], (each for each in fields["via"].choices if each != "lab-node"))
+    if form.path == ("key", "generate"):
+        kinds = [kind for kind in KeyKind if any(values.get("replica", ())) or _generates(cluster, kind, lab=lab)]
+        kind = next((KeyKind(each) for each in values.get("kind", ())), kinds[0])
+        sizes, purposes = _USUAL_SIZES.get(kind, SIZES[kind]), purposes_of(kind)
+        label = "Curve" if kind is KeyKind.EC else "Size"
+        fields["kind"] = replace(_only(fields["kind"], kinds), default=kinds[0])
+        fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
+        fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0])
+    return replace(form, fields=tuple(fields.values()))
+
+
+def _only(field: Field, choices: Iterable[str]) -> Field:
+    return replace(field, kind=FieldKind.CHOICE, choices=tuple(map(str, choices)))
+
+
+def _generates(cluster: Cluster | None, kind: KeyKind, *, lab: bool) -> bool:
+    if cluster is None:
+        return True
+    replica = Replica(name=cluster.cluster_id, hsm_type=cluster.hsm_type, address="tls:" if lab else "")
+    spec = KeySpec(kind=kind, size=SIZES[kind][0], label=b"", key_id=b"")
+    return CloudHsm(replica, lambda: cluster.mode == "FIPS").generating(spec) is None

@@ -1,0 +1,119 @@
+"""The inputs of forms: radio buttons and check boxes that differ by shape and not by colour alone."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import ClassVar, NamedTuple
+
+from textual.binding import Binding, BindingType
+from textual.content import Content
+from textual.events import Key
+from textual.message import Message
+from textual.widgets import Checkbox, RadioButton, RadioSet
+
+MOST_CHOICES = 7
+"""With more choices, a field is a drop-down list."""
+
+
+class Option(NamedTuple):
+    """One choice."""
+
+    value: str
+    name: str
+    meaning: str = ""
+    default: bool = False
+
+
+class Radio(RadioButton):
+    """One button of a choice."""
+
+    def render(self) -> Content:
+        """A full or an empty circle, and the label."""
+        sign = ("●", ".role--heading") if self.value else ("○", ".role--muted")
+        return Content.assemble(sign, " ", self.label)
+
+    def get_content_width(self, *_: object) -> int:
+        """The width of the circle and the label."""
+        return self.label.cell_length + 2
+
+
+class Check(Checkbox):
+    """A flag; space sets it."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("left,right", "toggle_button", "change", show=False)]
+
+    def render(self) -> Content:
+        """A box, and the label."""
+        sign = ("[x]", ".role--heading") if self.value else ("[ ]", ".role--muted")
+        return Content.assemble(sign, " ", self.label)
+
+    def get_content_height(self, _: object, __: object, width: int) -> int:
+        """The number of lines of the wrapped label."""
+        return self.render().get_height(self.styles.get_rules(), width)
+
+
+class Choice(RadioSet):
+    """A few choices, all visible. Left and right choose at once; a letter chooses the next that begins with it."""
+
+    class Chosen(Message):
+        """Another choice was made."""
+
+    def __init__(self, options: Sequence[Option], value: str) -> None:
+        self._buttons = [Radio() for _ in range(MOST_CHOICES + 2)]  # also "Default", and a value that was typed
+        super().__init__(*self._buttons, compact=True)
+        self.options, self.value = tuple(options), value
+
+    def offer(self, options: Sequence[Option], value: str) -> None:
+        """Show other choices."""
+        if (self.options, self.value) != (tuple(options), value):
+            self.options, self.value = tuple(options), value
+            self._draw()
+
+    def choose(self, value: str) -> None:
+        """Take a choice, as the user does."""
+        self.value = value
+        self._draw()
+        self.post_message(self.Chosen())
+
+    def on_mount(self) -> None:
+        """Label the buttons."""
+        self._draw()
+
+    def on_resize(self) -> None:
+        """Put the choices side by side if they fit."""
+        self._draw()
+
+    def on_key(self, event: Key) -> None:
+        """Change the choice."""
+        values = [option.value for option in self.options]
+        index = values.index(self.value) if self.value in values else -1
+        letter = (event.character or "").lower()
+        following = (*self.options[index + 1 :], *self.options[: index + 1])
+        named = [each.value for each in following if letter.isalnum() and each.name.lower().startswith(letter)]
+        after, before = following[0].value, values[max(index, 0) - 1]
+        by_key = {"right": after, "space": after, "l": after, "left": before, "h": before}
+        if named or event.key in by_key:
+            event.stop()
+            self.choose(named[0] if named else by_key[event.key])
+
+    def on_radio_button_changed(self, event: RadioButton.Changed) -> None:
+        """Take the choice that was clicked."""
+        event.stop()
+        event.prevent_default()
+        self.choose(self.options[self.children.index(event.radio_button)].value)
+
+    def _draw(self) -> None:
+        options = self.options
+        notes = [" (default)" if each.default and each.value != self.value else "" for each in options]
+        needed = sum(len(each.name) + 4 for each in options) + 8 * any(each.default for each in options)
+        across = not any(each.meaning for each in options) and needed <= (self.size.width or needed)
+        margin = 0 if across else max(len(each.name) for each in options) + 2
+        self.set_class(across, "-across")
+        with self.prevent(RadioButton.Changed):
+            for index, button in enumerate(self._buttons):
+                button.display = index < len(options)
+                if button.display:
+                    option = options[index]
+                    button.value = option.value == self.value
+                    said = f"{option.meaning}{notes[index]}"
+                    button.label = Content.assemble(option.name.ljust(margin), (said, ".role--muted"))
