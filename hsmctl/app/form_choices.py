@@ -63,9 +63,9 @@ def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: b
         kind = next((KeyKind(each) for each in values.get("kind", ())), kinds[0])
         sizes, purposes = _USUAL_SIZES.get(kind, SIZES[kind]), purposes_of(kind)
         label = "Curve" if kind is KeyKind.EC else "Size"
-        fields["kind"] = replace(_only(fields["kind"], kinds), default=kinds[0])
+        fields["kind"] = replace(_only(fields["kind"], kinds), default=kinds[0].value)
         fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
-        fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0])
+        fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0].value)
     return replace(form, fields=tuple(fields.values()))
 
 

@@ -150,6 +150,8 @@ async def _opened(screen: BaseScreen, window: WaitWindow, command: UiCommand, ar
     filled = screen.form_values(rest) if own else screen.cluster_values(rest)
     if filled is None:
         return
+    if is_undeclared(command):  # its `hsms` may be a number, and its `hsm` need not be the selected one
+        named |= {"hsm", "hsms"}
     filled = {name: values for name, values in filled.items() if name not in named}
     run = _FormRun(screen, screen.session, window, form, filled, screen.form_subject(rest) if own else ())
     at_once = (bool(arguments) or command.at_once) and is_complete(form, {**typed, **filled}) and all(typed.values())

@@ -107,8 +107,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self._reasons = {name: Input(placeholder="saved in the journal", compact=True) for name in waivers}
         self._opened = 0.0
         title = plan_text.capital(plan.title)
-        verb = title.partition(" ")[0]
-        does = verb if self._whole and verb.istitle() else "Apply"
+        verb = "Bring up" if title.startswith("Bring up") else title.partition(" ")[0]
+        does = verb if self._whole and verb[:1].isupper() and verb[1:].islower() else "Apply"
         self._apply = Button(does, "error" if self._whole else "primary", id="apply", compact=True)
         self._frame = Frame(f"{title} ({where})" if where else title, (), "-grave" if self._whole else "")
         self._failed = _part(lambda width: plan_text.check_lines(_failed(self.plan), width), "apart")

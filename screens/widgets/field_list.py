@@ -78,12 +78,13 @@ class FieldList(VerticalGroup):
 
     @property
     def values(self) -> FieldValues:
-        """The values now.
+        """The values now; an option that is at its default has none.
 
         Raises:
             UsageError: a quotation mark is not closed.
         """
-        return {field.name: _values(field, self.controls[field.name]) for field in self.form.fields}
+        given = ((field, _values(field, self.controls[field.name])) for field in self.form.fields)
+        return {field.name: () if field.option and values == (field.default,) else values for field, values in given}
 
     @property
     def edited(self) -> bool:
@@ -236,8 +237,8 @@ def _control(field: Field, typed: Sequence[str] | None) -> Control:
             return Choice(options, value)
         listed = [(Content(f"{each.name}  {each.meaning}".strip()), each.value) for each in options if each.value]
         return Select(listed, prompt=field.usual or "Choose", value=value or Select.NULL, compact=True)
-    text = field.default if typed is None else before
-    hint = field.usual or " ".join(field.choices)
+    text = before or field.default
+    hint = field.usual or " ".join(field.choices) or ("" if field.required else "optional")
     return Input(text, hint, password=field.secret, compact=True, select_on_focus=False)
 
 

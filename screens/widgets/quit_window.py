@@ -61,7 +61,7 @@ class QuitWindow(ModalScreen[bool]):
         if self._commands:
             yield (
                 (
-                    "It is not known whether commands without an answer were completed. Check before you repeat them.",
+                    "Commands without an answer may have been completed. Check before you repeat them.",
                     TextRole.WARN,
                 ),
             )

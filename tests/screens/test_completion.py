@@ -64,7 +64,7 @@ async def test_what_was_typed_is_dropped_only_when_that_is_asked_for_twice() -> 
         await stage.enter("generate")
         label = await _focus(stage, "label")
         await stage.pilot.press(*"db", "escape")
-        await stage.sees("press esc again to discard what you typed")
+        await stage.sees("Press esc again to discard what you typed")
         await stage.pilot.press("x", "escape")
         assert label.value == "dbx"
         assert isinstance(stage.app.screen, FormWindow)
@@ -78,9 +78,9 @@ async def test_who_does_not_confirm_the_plan_is_back_in_the_form_with_what_was_t
         await stage.enter("rename")
         await _focus(stage, "label")
         await stage.pilot.press(*"new-name", "ctrl+j")
-        await stage.sees("Cancel", "before")
+        await stage.sees("Cancel", "What happens")
         await stage.pilot.press("escape")
-        await stage.sees_line("label", "new-name")
+        await stage.sees_line("Label", "new-name")
         assert isinstance(stage.app.screen, FormWindow)
 
 
@@ -93,7 +93,7 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
     monkeypatch.setattr(windows, "FORM_SECONDS", seconds)
     async with _at_keys(World()) as stage:
         await stage.enter("generate")
-        await stage.sees("label *")
+        await stage.sees("Label *")
         await stage.pilot.press("ctrl+j")
         assert slow.began.wait(10)
         if seconds > 1:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.stage import opened
 from support.world import ACCOUNT, CLUSTER, NOW, REGION
+from textual.events import Key
 from textual.widgets import Button
 
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 
 LONG = Plan(
@@ -32,12 +34,12 @@ LONG = Plan(
 async def test_the_answers_are_there_and_the_rest_is_a_page_away() -> None:
     async with opened() as stage:
         stage.app.push_screen(ConfirmWindow(LONG, done={1}))
-        await stage.sees("1 condition cannot be waived", "Cancel", "pgup pgdn scroll")
-        await stage.sees_line("✓    1  create an HSM", "done")
-        await stage.misses("wait for HSM 29")
+        await stage.sees("1 failed check cannot be waived", "Cancel", "pgup pgdn scroll")
+        await stage.sees_line("1 Create an HSM", "✓ done")
+        await stage.misses("Wait for HSM 29")
         for _ in range(4):
             await stage.pilot.press("pagedown")
-        await stage.sees_line("32  wait for HSM 29")
+        await stage.sees_line("32 Wait for HSM 29")
         window = stage.app.screen
         assert all(window.region.contains_region(button.region) for button in window.query(Button))
 
@@ -45,5 +47,30 @@ async def test_the_answers_are_there_and_the_rest_is_a_page_away() -> None:
 async def test_a_step_goes_on_below_where_it_began() -> None:
     async with opened() as stage:
         stage.app.push_screen(ConfirmWindow(LONG))
-        await stage.sees_line("2  put the password into file")
-        assert stage.line("admin.pw").startswith("│ " + " " * 8)
+        await stage.sees_line("2 Put the password into file")
+        assert stage.line("admin.pw").startswith("│  " + " " * 3)
+
+
+async def test_what_cannot_be_undone_and_the_whole_fingerprint_stay_in_sight() -> None:
+    ca = Precondition(what="the CA is CN=Root", holds=True, why=f"SHA-256 {'0123' * 15}beef")
+    halves = (
+        Step(action=ClusterAction.DELETE_CLUSTER, says=f"delete the {half} key", effect=Effect.DESTROY)
+        for half in ("private", "public")
+    )
+    async with opened() as stage:
+        stage.app.push_screen(ConfirmWindow(replace(LONG, preconditions=(ca,), steps=(*LONG.steps, *halves))))
+        await stage.sees("1 Create an HSM", "33 Delete the private key", "34 Delete the public key", "CN=Root", "beef")
+        assert stage.text.count("0123") == 15
+
+
+async def test_the_submit_key_applies_a_plan_only_once_it_could_be_seen() -> None:
+    answers: list[Plan | None] = []
+    plan, early = replace(LONG, preconditions=()), Key("ctrl+j", None)
+    async with opened() as stage:
+        await stage.app.push_screen(ConfirmWindow(plan), answers.append)
+        stage.app.post_message(early)
+        await stage.sees("^j apply")
+        await stage.pilot.pause()
+        assert not answers
+        await stage.pilot.press("ctrl+j")
+        await stage.until(lambda: answers == [plan], "the answer")

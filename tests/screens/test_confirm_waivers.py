@@ -33,13 +33,13 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
     world, connection = _degraded(tmp_path)
     async with staged(connection, (100, 34)) as stage:
         await _adding(stage)
-        await stage.sees_line("× no HSM is degraded")
-        await stage.sees_line("fix: wait", "or --allow-degraded REASON")
+        await stage.sees_line("× No HSM is degraded")
+        await stage.sees_line("Fix: wait", "or --allow-degraded REASON")
         assert stage.app.focused is stage.app.screen.query(Input).first()
         assert _apply(stage).disabled
         await stage.pilot.press(*"maintenance", "space", *"4711")
-        await stage.sees_line("▲ no HSM is degraded")
-        await stage.sees("waived: maintenance 4711")
+        await stage.sees_line("▲ No HSM is degraded")
+        await stage.sees("Waived: maintenance 4711")
         await stage.pilot.press("enter")
         assert stage.app.focused is _apply(stage)
         await stage.pilot.press("enter")
@@ -59,7 +59,7 @@ async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) ->
         await stage.pilot.press("space", "space", "enter")
         assert _apply(stage).disabled
         await stage.press("escape")
-        await stage.misses("create an HSM")
+        await stage.misses("Create an HSM")
     assert len(world.plane.held[CLUSTER].hsms) == 3
 
 
@@ -70,7 +70,7 @@ async def test_what_cannot_be_waived_says_so_and_takes_no_reason(tmp_path: Path)
         await stage.press("enter")
         await stage.enter("arm")
         await stage.enter("remove")
-        await stage.sees("cannot be waived", "1 condition cannot be waived: fix this first")
+        await stage.sees("cannot be waived", "1 failed check cannot be waived: fix this first")
         assert not stage.app.screen.query(Input)
         assert not stage.app.screen.query("#apply")
     assert len(world.plane.held[CLUSTER].hsms) == 3
@@ -85,9 +85,9 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
     answers: list[Plan | None] = []
     async with staged(connection, (100, 40)) as stage:
         await stage.app.push_screen(ConfirmWindow(plan), answers.append)
-        await stage.sees("to confirm, type aaaaaa, the end of hsm-aaaaaaaaaaa")
+        await stage.sees("Type aaaaaa to confirm", "the end of hsm-aaaaaaaaaaa")
         await stage.pilot.press(*"because", "enter", *"aaaaaa")
-        await stage.sees("waived: because")
+        await stage.sees("Waived: because")
         await stage.pilot.press("enter")
         await stage.pilot.pause()
     assert answers == [plan.waiving({"--allow-degraded": "because"})]
@@ -146,7 +146,7 @@ async def _adding(stage: Stage) -> None:
     await stage.press("enter")
     await stage.enter("arm")
     await stage.enter("add")
-    await stage.sees("create an HSM")
+    await stage.sees("Create an HSM")
 
 
 def _apply(stage: Stage) -> Button:

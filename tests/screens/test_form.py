@@ -10,7 +10,9 @@ import pytest
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.views.key import KEYS
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from hsmctl.screens.widgets.form_window import Choice, FormWindow
+from hsmctl.screens.widgets.field_controls import Choice
+from hsmctl.screens.widgets.field_list import FieldList
+from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.stage import Stage, opened, staged
 from support.world import World, aes
 from textual.events import Key
@@ -67,9 +69,9 @@ def test_what_was_typed_for_a_command_that_refuses_is_asked_again() -> None:
 
 async def test_no_field_runs_into_what_it_is_called(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
-        form = forms.form(("cluster", "init", "sign"))
-        stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer(), typed={"ca_passphrase_file": ["secret"]}))
-        await stage.sees_line("ca-passphrase-file   secret")
+        form, typed = forms.form(("cluster", "init", "sign")), {"ca_passphrase_file": ["secret"]}
+        stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer(), fields=lambda it: FieldList(it, typed)))
+        await stage.sees_line("CA passphrase file     secret")
 
 
 async def test_the_word_that_is_chosen_can_be_read_in_every_theme(tmp_path: Path) -> None:
@@ -81,7 +83,7 @@ async def test_the_word_that_is_chosen_can_be_read_in_every_theme(tmp_path: Path
         for theme in ("hsmctl", "hsmctl-contrast", "textual-light"):
             stage.app.theme = theme
             await stage.pilot.pause()
-            _, _, background, colour = choice.colors
+            _, _, background, colour = choice.children[0].colors
             assert abs(background.brightness - colour.brightness) > 0.4, theme
 
 
@@ -99,9 +101,9 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
     async with _at_keys(world) as stage:
         await stage.enter("generate")
         await stage.sees("key generate", "$ hsmctl --lab key generate")
-        await stage.pilot.press("right")
-        await _fill(stage, label="db-kek-000", size="256")
-        await stage.sees_line("$ hsmctl --lab", "--label=db-kek-000", "aes", "cluster-a2b3c4d5e6f")
+        await _fill(stage, label="db-kek-000")
+        await stage.sees("× A key with this label exists")
+        await stage.sees_line("$ hsmctl --lab key generate aes cluster-a2b3c4d5e6f --label db-kek-000")
         await stage.pilot.press("ctrl+j")
         await stage.sees_line("×", "is taken")
         await _fill(stage, label="brand-new")
@@ -111,36 +113,53 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.sees("6 objects as crypto_user", "brand-new")
 
 
-async def test_the_arrows_choose_and_say_what_a_field_means() -> None:
+async def test_the_choices_follow_the_cluster_and_the_type() -> None:
     async with _at_keys(World()) as stage:
         await stage.enter("generate")
-        await stage.sees("‹ – ›", "1 of")
-        assert isinstance(stage.app.focused, Choice)
-        await stage.pilot.press("right", "right")
-        await stage.sees("‹ generic ›", "3 of")
-        await stage.pilot.press("left", "left", "down")
-        await stage.sees("CKA_LABEL, by which people find it.")
+        await stage.sees("● AES", "○ Elliptic curve", "○ Key wrapping", "CKA_LABEL", "► Advanced")
+        assert not {"X25519", "ML-DSA", "--for"} & set(stage.text.split())
+        await stage.pilot.press("down", "right", "right", "right")
+        await stage.sees_line("Curve", "● P-256", "○ P-384")
+        await stage.sees("● Signing", "○ TLS server")
+        await stage.misses("Key wrapping")
+        await stage.pilot.click(stage.app.screen.controls["purpose"].children[1])
+        await stage.sees_line("$ hsmctl", "generate ec", "--for tls")
 
 
 async def test_keys_that_are_typed_ahead_go_where_they_were_meant() -> None:
     async with _at_keys(World()) as stage:
+        for key in (":", *"generate", "enter", "q", "down", "r", "down", "right"):
+            stage.app.post_message(Key("colon" if key == ":" else key, key if len(key) == 1 else None))
+        await stage.sees_line("$ hsmctl", "generate rsa", "--label q --size 3072")
+
+
+async def test_a_form_asks_again_when_the_time_for_changes_is_over() -> None:
+    world = World()
+    async with _at_keys(world) as stage:
         await stage.enter("generate")
-        await stage.sees("‹ – ›")
-        for key in ("right", "down", "x", "down", "2"):
-            stage.app.post_message(Key(key, key if len(key) == 1 else None))
-        await stage.sees_line("kind *", "‹ aes ›")
-        await stage.sees_line("$ hsmctl", "--label=x --size=2")
+        await stage.sees("Label *")
+        await _fill(stage, label="late")
+        stage.app.session.arming.disarm()
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("Allow changes for 10 min?")
+        await stage.pilot.press("escape")
+        await stage.sees("nothing was changed")
+        assert all(len(held) == 5 for held in world.tokens.held.values())
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("Allow changes for 10 min?")
+        await stage.pilot.press("enter")
+        await stage.sees("✓ seen on 3 replicas")
 
 
 async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:
     world = World()
     async with _at_keys(world) as stage:
         await stage.enter("generate")
-        await stage.sees("label *")
+        await stage.sees("Label *")
         await stage.pilot.press("ctrl+j")
-        await stage.sees_line("× kind: a value is required")
+        await stage.sees_line("× Label: a value is required")
         await stage.pilot.press("escape")
-        await stage.misses("label *")
+        await stage.misses("Label *")
         assert all(len(held) == 5 for held in world.tokens.held.values())
 
 
@@ -154,7 +173,7 @@ async def test_marks_are_what_a_change_is_about_and_the_plan_names_them() -> Non
         await stage.enter("disable")
         await stage.sees("key disable", "a-one", "b-two")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("disable 2 keys", "Cancel")
+        await stage.sees("Disable 2 keys", "Cancel")
         assert isinstance(stage.app.screen, ConfirmWindow)
 
 
@@ -173,7 +192,7 @@ async def test_a_label_that_looks_like_markup_or_an_option_is_a_label_in_a_form(
         await stage.enter("disable")
         await stage.sees("secret-key  [/x] --all", "object=[%2Fx]%20--all;type=secret-key")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("disable [/x] --all", "before")
+        await stage.sees("Disable [/x] --all", "What happens")
 
 
 async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ async def test_nothing_changes_before_arming(tmp_path: Path) -> None:
         await stage.press("escape")
         assert not stage.app.session.arming.armed
         await stage.pilot.press("plus", "enter")
-        await stage.sees("add 1 HSM to")
+        await stage.sees("Add 1 HSM to")
         assert stage.app.session.arming.armed
 
 
@@ -42,16 +42,16 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
     async with staged(world.hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
         await stage.enter("add eu-central-1b")
-        await stage.sees("add 1 HSM to", "create an HSM in eu-central-1b", "cloudhsm:CreateHsm")
+        await stage.sees("Add 1 HSM to", "Create an HSM in eu-central-1b", "► IAM permissions")
         await stage.sees("called DeleteHsm 6 min ago")
         assert stage.app.focused is stage.app.screen.query_one("#cancel")
         await stage.pilot.press("right", "enter")
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 4
         await stage.press("x")
-        await stage.sees_line("add 1 HSM to", "finished", "2/2")
+        await stage.sees_line("Add 1 HSM to", "finished", "2/2")
         await stage.press("d")
-        await stage.sees("needs   cloudhsm:CreateHsm")
+        await stage.sees("IAM          cloudhsm:CreateHsm")
 
 
 async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: Path) -> None:
@@ -63,7 +63,7 @@ async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: 
         for _ in range(2):
             connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"))
             await stage.enter("add")
-            await stage.sees("create an HSM")
+            await stage.sees("Create an HSM")
             await stage.press("right", "enter")
             await stage.settle()
     assert asked == ["password of crypto_user", "new password of ann", "new password of ann"]
@@ -75,9 +75,9 @@ async def test_cancel_and_escape_change_nothing(tmp_path: Path) -> None:
         await _armed_at_cluster(stage)
         for key in ("enter", "escape"):
             await stage.enter("add")
-            await stage.sees("create an HSM")
+            await stage.sees("Create an HSM")
             await stage.press(key)
-            await stage.misses("create an HSM")
+            await stage.misses("Create an HSM")
         assert len(world.plane.held[CLUSTER].hsms) == 3
         assert stage.app.session.fleet.runs == ()
 
@@ -103,9 +103,9 @@ async def test_an_operation_that_is_open_already_stands_in_the_way_and_is_named_
     async with staged(world.hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
         await stage.enter("add")
-        await stage.sees_line("× no other operation is open on", CLUSTER)
-        await stage.sees_line("fix: hsmctl operation resume", BEGUN)
-        await stage.sees("1 condition cannot be waived")
+        await stage.sees_line("× No other operation is open on", CLUSTER)
+        await stage.sees_line("Fix: hsmctl operation resume", BEGUN)
+        await stage.sees("1 failed check cannot be waived")
         assert not stage.app.screen.query("#apply")
 
 
@@ -114,7 +114,7 @@ async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_
         await stage.sees("interrupted: add 1 HSM to")
         await stage.enter("arm")
         stage.app.screen.open_problem(stage.app.sessions.problems[-1])
-        await stage.sees_line("add 1 HSM to", "open")
+        await stage.sees_line("Add 1 HSM to", "open")
         await stage.enter("abandon not needed")
         await stage.sees("Left behind:")
         await stage.press("escape", "escape")
@@ -128,7 +128,7 @@ async def test_what_cannot_be_undone_takes_the_end_of_the_id() -> None:
         answers: list[Plan | None] = []
         await stage.app.push_screen(ConfirmWindow(plan), answers.append)
         await stage.pilot.press(*"wrong!", "enter")
-        await stage.sees(f"wrong! does not match; type {CLUSTER[-6:]}")
+        await stage.sees("wrong! does not match")
         assert stage.app.screen.query_one("#apply", Button).disabled
         await stage.pilot.press(*(["backspace"] * 6), *CLUSTER[-6:])
         assert not stage.app.screen.query_one("#apply", Button).disabled
@@ -144,7 +144,7 @@ async def test_keys_pressed_while_a_plan_is_made_reach_its_window(tmp_path: Path
         read = world.trail.of_service
         world.trail.of_service = lambda *args: (go.wait(10), read(*args))[1]  # type: ignore[method-assign]
         await stage.enter("remove")
-        await stage.sees("checking what the change needs")
+        await stage.sees("Checking what the change needs")
         await stage.pilot.press(*HSMS[0][-6:], "enter")
         go.set()
         await stage.settle()
@@ -167,7 +167,7 @@ async def test_a_cancelled_change_says_so(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
         await stage.enter("remove")
-        await stage.sees("to confirm, type")
+        await stage.sees("to confirm")
         await stage.pilot.press("escape")
         await stage.sees("cancelled; nothing was changed")
 
@@ -181,15 +181,15 @@ async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Pa
     async with staged(world.hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
         await stage.enter("add")
-        await stage.sees("create an HSM")
+        await stage.sees("Create an HSM")
         await stage.pilot.press("right", "enter")
         await stage.sees_line("● 1 op")
         await stage.enter("stop")
         await stage.pilot.press("escape", "x")
-        await stage.sees_line("● add 1 HSM", "running")
+        await stage.sees_line("● Add 1 HSM", "running")
         go.set()
         await stage.settle()
-        await stage.sees_line("add 1 HSM", "finished")
+        await stage.sees_line("Add 1 HSM", "finished")
         assert len(world.plane.held[CLUSTER].hsms) == 4
 
 
@@ -204,7 +204,7 @@ async def test_a_plan_that_cannot_be_made_is_one_line() -> None:
 async def test_an_empty_list_teaches() -> None:
     async with staged(World().hsmctl()) as stage:
         await stage.press("x")
-        await stage.sees("Nothing was changed from this machine", ":arm")
+        await stage.sees("Nothing was changed yet", "adds one")
         assert isinstance(stage.app.screen, OperationScreen)
 
 
@@ -231,11 +231,11 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
         await stage.enter("arm")
         await stage.press("enter")
         await stage.enter("add eu-central-1b")
-        await stage.sees("create an HSM")
+        await stage.sees("Create an HSM")
         await stage.press("tab", "enter")
         await stage.settle()
         await stage.enter("log")
         await stage.sees_line("step-done", "1 create an HSM in eu-central-1b")
         await stage.misses("{")
         await stage.press("enter")
-        await stage.sees_line("add 1 HSM to", "finished")
+        await stage.sees_line("Add 1 HSM to", "finished")

@@ -16,13 +16,13 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 async def test_what_is_typed_reaches_the_service_and_not_the_screen() -> None:
     async with opened() as stage:
         asking = await _asked(stage)
-        await stage.sees("password of ops_cu")
+        await stage.sees("Password of ops_cu")
         await stage.pilot.press(*"s3cret")
         await stage.misses("s3cret")
         assert "s3cret" not in stage.app.export_screenshot()
         await stage.pilot.press("enter")
         assert (await asking).reveal() == "s3cret"
-        await stage.misses("password of ops_cu")
+        await stage.misses("Password of ops_cu")
 
 
 async def test_escape_refuses() -> None:

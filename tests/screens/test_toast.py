@@ -24,7 +24,7 @@ async def test_toasts_leave_the_answers_of_the_fullest_window_free() -> None:
     async with opened() as stage:
         stage.app.notify("changes are allowed for 10 minutes; :disarm ends this")
         stage.app.push_screen(ConfirmWindow(plan))
-        await stage.sees("before", "allowed for 10 minutes")
+        await stage.sees("What happens", "allowed for 10 minutes")
         window = stage.app.screen
         answers = [button.region for button in window.query(Button)]
         assert answers
