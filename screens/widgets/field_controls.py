@@ -55,6 +55,11 @@ class Check(Checkbox):
 class Choice(RadioSet):
     """A few choices, all visible. Left and right choose at once; a letter chooses the next that begins with it."""
 
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("down", "app.focus_next", "next field", show=False),
+        Binding("up", "app.focus_previous", "previous field", show=False),
+    ]
+
     class Chosen(Message):
         """Another choice was made."""
 
@@ -83,18 +88,35 @@ class Choice(RadioSet):
         """Put the choices side by side if they fit."""
         self._draw()
 
+    def action_next_button(self) -> None:
+        """Take the next choice. RadioSet calls this when it is mounted, too."""
+        if self.is_mounted:
+            self.choose(self._following[0].value)
+
+    def action_previous_button(self) -> None:
+        """Take the previous choice."""
+        self.choose(self._following[-min(2, len(self.options))].value)
+
+    def action_toggle_button(self) -> None:
+        """Take the next choice."""
+        self.action_next_button()
+
     def on_key(self, event: Key) -> None:
-        """Change the choice."""
-        values = [option.value for option in self.options]
-        index = values.index(self.value) if self.value in values else -1
+        """Take the next choice that begins with a letter; h and l are left and right if none does."""
         letter = (event.character or "").lower()
-        following = (*self.options[index + 1 :], *self.options[: index + 1])
-        named = [each.value for each in following if letter.isalnum() and each.name.lower().startswith(letter)]
-        after, before = following[0].value, values[max(index, 0) - 1]
-        by_key = {"right": after, "space": after, "l": after, "left": before, "h": before}
-        if named or event.key in by_key:
-            event.stop()
-            self.choose(named[0] if named else by_key[event.key])
+        if not letter.isalnum():
+            return
+        event.stop()
+        if named := next((each for each in self._following if each.name.lower().startswith(letter)), None):
+            self.choose(named.value)
+        elif letter in "hl":
+            (self.action_next_button if letter == "l" else self.action_previous_button)()
+
+    @property
+    def _following(self) -> Sequence[Option]:
+        """All choices, beginning after the current one."""
+        after = next((place for place, each in enumerate(self.options, 1) if each.value == self.value), 0)
+        return *self.options[after:], *self.options[:after]
 
     def on_radio_button_changed(self, event: RadioButton.Changed) -> None:
         """Take the choice that was clicked."""
