@@ -17,6 +17,8 @@ from hsmctl.base.errors import Denied, HsmctlError
 CREATION_FAILED = "HSM creation failed. Please delete this HSM and try again."
 """AWS's message for an HSM that it could not create."""
 
+_CSR = "-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n"
+
 
 class FakeIdentity:
     """Implements Identity with one account, or an error."""
@@ -184,7 +186,5 @@ def _settled(cluster: Cluster, full_zones: Collection[str]) -> Cluster:
         _created(hsm, failed=hsm.zone in full_zones) if hsm.state is HsmState.CREATE_IN_PROGRESS else hsm
         for hsm in cluster.hsms
     )
-    certificates = (
-        replace(cluster.certificates, csr="-----BEGIN CERTIFICATE REQUEST-----\n") if hsms else cluster.certificates
-    )
+    certificates = replace(cluster.certificates, csr=_CSR) if hsms else cluster.certificates
     return replace(cluster, state=after.get(cluster.state, cluster.state), hsms=hsms, certificates=certificates)
