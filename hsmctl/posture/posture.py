@@ -223,7 +223,7 @@ class PostureChecks(Service):
         checks = self.use(ClusterChecks)
         report = checks.check_policies(cluster)
         if with_keys and report.evidence.as_user:
-            return checks.check(cluster, frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
+            return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
         return report
 
     def _audit_entries(self, cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:

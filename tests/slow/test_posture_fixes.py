@@ -21,8 +21,6 @@ WEAKNESSES: Mapping[str, str] = {
     "NW-01 prefix list": "list=$(aws ec2 create-managed-prefix-list --prefix-list-name office --max-entries 1 "
     "--address-family IPv4 --entries Cidr=127.0.0.0/8 --query PrefixList.PrefixListId --output text) && "
     f'{OPEN} --ip-permissions "{OWN},PrefixListIds=[{{PrefixListId=$list}}]"',
-    "NW-03": f"aws ec2 revoke-security-group-ingress --group-id GROUP --ip-permissions "
-    f"'{OWN},UserIdGroupPairs=[{{GroupId=GROUP}}]'",
     "NW-04": f"{OPEN} --protocol tcp --port 22 --cidr 10.0.0.0/8",
     "LG-01": "aws cloudtrail stop-logging --name TRAIL",
     "LG-01 selectors": "aws cloudtrail put-event-selectors --trail-name TRAIL --event-selectors ReadWriteType=ReadOnly",

@@ -13,7 +13,6 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted, user_names
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
@@ -22,7 +21,7 @@ from hsmctl.status.rules.cluster_findings import PARKED
 from hsmctl.status.rules.fact_findings import LAST_CHECK
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.cluster_evidence import USER_METRIC, EvidenceSeverity
+from hsmctl.sync.rules.cluster_evidence import USER_METRIC, EvidenceKind, EvidenceSeverity
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.known_problems import seen_in, subject_of
 
@@ -75,6 +74,7 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
         )
         for each in report.findings
         if each.cause != Trouble.LOCKED
+        and not (each.kind is EvidenceKind.COUNT and each.severity is EvidenceSeverity.NOTE)
     )
     counts = from_status(
         StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS has no counts of keys and users")
@@ -88,6 +88,7 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
             each
             for each in status.findings
             if not (each.details and (subject_of(each.details) in seen or (absent and each.about == USER_METRIC)))
+            and not (each.details and each.details.kind is EvidenceKind.COUNT and report.evidence.counts)
         )
         known = counts(replace(status, findings=tuple(others)), facts)
     found = (*reported, *known)
@@ -100,9 +101,7 @@ def _keys_compared(report: CoverageReport, found: tuple[Observation, ...]) -> It
     """Equal counts do not show that the keys are the same; a listing does, or a recent sync check."""
     evidence = report.evidence
     if evidence.keys is not None:
-        yield kept(
-            f"each of the {counted(len(evidence.keys), 'key')} of {user_names(evidence.as_users)} is on every HSM"
-        )
+        yield kept(f"{report.headline}. {report.not_checked}".rstrip(". "))
     elif not any(each.about == LAST_CHECK and "counts" not in each.says for each in found):
         fix = f"hsmctl sync check {evidence.cluster_id}"
         yield unknown("the keys were not compared: equal counts do not show that they are the same", "keys", fix)
