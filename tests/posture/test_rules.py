@@ -18,7 +18,9 @@ from hsmctl.base.findings import FindingLevel, Severity
 from hsmctl.base.waiver import Waiver
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
+from hsmctl.key.rules.key_age import KeyOrigin
 from hsmctl.key.rules.lint import KeyRecords, LintOptions
 from hsmctl.key.rules.lint import judge as lint
 from hsmctl.key.rules.lint_rules import Doubt
@@ -289,6 +291,15 @@ def key(name, *attributes, **changes):
     return {"keys": Ok(lint(found, LintOptions(), KeyRecords(now=NOW, births=Doubt("no records", ""))))}
 
 
+def recorded(days=1, users=0):
+    """What `key lint` says about one key of this age, which is shared with so many users."""
+    first = seed_keys()[0]
+    born = KeyOrigin(at=NOW - timedelta(days=days), made=True, source="created")
+    told = ReportedKey(reference="0x1", shared={f"app{number}": "full" for number in range(users)})
+    records = KeyRecords(now=NOW, births={first.identity: born}, reports={first.identity: [told]})
+    return {"keys": Ok(lint([first], LintOptions(), records))}
+
+
 def fine(topic):
     return sick(topic, StatusSeverity.OK)
 
@@ -307,6 +318,8 @@ NOBODY = (Recipient(arn=PAGER[0].arn, problem="has no confirmed subscription"),)
 ORIGIN = ("local", "always_sensitive", "never_extractable")
 CA = {"of_class": ObjectClass.PRIVATE}
 GOOD = {
+    "KY-07": recorded(),
+    "KY-09": recorded(users=2),
     "AV-02": fine(StatusTopic.ZONES),
     "AV-04": {"status": status(*MEASURED)},
     "AV-05": fine(StatusTopic.KMS),
@@ -318,6 +331,8 @@ GOOD = {
 }
 """Facts with which a rule passes, where the good ones leave it without a subject."""
 BAD_KEYS = {
+    "KY-07": recorded(days=800),
+    "KY-09": recorded(users=3),
     "KY-02": key(b"root-ca", **CA),
     "KY-03": key(b"kek", "extractable"),
     "KY-04": key(b"kek", "extractable", "trusted"),
@@ -391,8 +406,6 @@ DECEPTIVE = {
 """Facts that only look as if the rule passed."""
 OWN_RULES = [name for name in EVERY_RULE if not name.startswith("IA-")]
 """The identity rules have a table of their own."""
-BY_RECORDS = ("KY-07", "KY-09")
-"""They pass and fail by records besides the listing, which the tests of `key lint` supply."""
 
 
 @pytest.mark.parametrize("rule", OWN_RULES)
@@ -400,9 +413,8 @@ def test_every_rule_passes_fails_and_is_not_deceived(rule):
     def outcome(facts):
         return results(facts, only=(rule,))[rule].outcome
 
-    if rule not in BY_RECORDS:
-        assert outcome(GOOD.get(rule, {})) is PostureOutcome.KEPT
-        assert outcome({**BAD, **BAD_KEYS}[rule]) is PostureOutcome.BROKEN
+    assert outcome(GOOD.get(rule, {})) is PostureOutcome.KEPT
+    assert outcome({**BAD, **BAD_KEYS}[rule]) is PostureOutcome.BROKEN
     found = results(DECEPTIVE[rule], only=(rule,))[rule]
     assert found.outcome is PostureOutcome.UNKNOWN or (found.outcome == "broken" and found.observations[0].fix)
 
