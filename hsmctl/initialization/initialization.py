@@ -12,7 +12,7 @@ from hsmctl.base.polling import Wait, until
 from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -136,8 +136,9 @@ class Initializations(Service):
         self._check_may_submit(cluster)
         anchor = {"anchor_sha256": self._store.load(cluster.cluster_id).anchor_sha256}
         steps = replace(submit_step(), inputs=anchor), wait_cluster_step("initialized")
-        warnings = self._expiry_warnings(self._document(cluster.cluster_id, ANCHOR))
-        return self.connection.plan("cluster", f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
+        certificate, title = self._document(cluster.cluster_id, ANCHOR), f"initialize {cluster.cluster_id}"
+        warnings = self._expiry_warnings(certificate)
+        return self.connection.plan("cluster", title, cluster, steps, self._to_compare(certificate), warnings=warnings)
 
     def plan(self, cluster: Cluster, named: Mapping[str, str], identity: Mapping[str, str]) -> Plan:
         """All remaining steps of the initialization: HSM, CSR, verification, signature, submission.
@@ -157,11 +158,14 @@ class Initializations(Service):
         first = () if cluster.hsms else add_steps(cluster, emptiest_zones(cluster, 1))
         steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.use(NamedAuthorities).words(named)))
         warnings = ("the hardware is not verified: the cluster stays marked UNVERIFIED",) if "skip" in identity else ()
-        warnings = (*warnings, *self._expiry_warnings(self.use(NamedAuthorities).known_certificate(named)))
+        anchor = self.use(NamedAuthorities).known_certificate(named)
+        warnings = (*warnings, *self._expiry_warnings(anchor))
         if signer := self._store.load(cluster.cluster_id).signed_by:
             warnings = (*warnings, f"the CSR is not signed again: the certificate from {signer} is submitted")
+            anchor = self._store.document(cluster.cluster_id, ANCHOR)
         steps = (*steps, submit_step(), wait_cluster_step("initialized"))
-        return self.connection.plan("cluster", f"initialize {cluster.cluster_id}", cluster, steps, warnings=warnings)
+        title = f"initialize {cluster.cluster_id}"
+        return self.connection.plan("cluster", title, cluster, steps, self._to_compare(anchor), warnings=warnings)
 
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step of an initialization."""
@@ -256,6 +260,11 @@ class Initializations(Service):
         check_may_submit(cluster, self._store.load(name), self._csr_sha256(cluster))
         documents = (self._document(name, SIGNED), self._document(name, ANCHOR))
         self._certificates.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
+
+    def _to_compare(self, anchor: str | None) -> tuple[Precondition, ...]:
+        """The CA that the cluster will trust forever, if it is known."""
+        ca = self._certificates.describe(anchor) if anchor else None
+        return (Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}"),) if ca else ()
 
     def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
         return () if anchor is None else expiry_warnings(self._certificates.describe(anchor).expires, self.clock.now())

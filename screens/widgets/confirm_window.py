@@ -8,6 +8,7 @@ must be fixed first.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
@@ -64,6 +65,9 @@ def _can_be_typed(name: str) -> bool:
     return bool(name) and name.isascii() and name.isprintable() and name == name.strip()
 
 
+_ID = re.compile(r"[a-z]+-[a-z0-9]{11,}")
+_NAME = 24
+"""Length of the longest name that is asked for whole."""
 _PINNED = 2
 """Number of irreversible steps that stay in sight in a long plan: both halves of a key."""
 
@@ -102,6 +106,8 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         self._plan, self._done, self._cluster, self._command = plan, done, cluster, command
         self._whole = deleted_name(plan, done, target)
         self._wanted = self._whole[-CONFIRMED_BY:].lstrip()
+        self._asked = self._wanted if _ID.fullmatch(self._whole) or len(self._whole) > _NAME else self._whole
+        """What is asked for: a short name whole. Its end is enough, too."""
         self._possible = all(each.waiver for each in plan.unmet)
         waivers = (each.waiver for each in plan.unmet if self._possible)
         self._reasons = {name: Input(placeholder="saved in the journal", compact=True) for name in waivers}
@@ -157,7 +163,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
             final = counted(sum(not each.waiver for each in _failed(self._plan)), "failed check")
             yield Static(content([(sign(Mark.BAD), (f" {final} cannot be waived: fix this first", TextRole.PLAIN))]))
         elif self._wanted:
-            words = ("Type ", TextRole.PLAIN), (self._wanted, TextRole.WARN), (" to confirm", TextRole.PLAIN)
+            words = ("Type ", TextRole.PLAIN), (self._asked, TextRole.WARN), (" to confirm", TextRole.PLAIN)
             yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
         yield answers(cancel, self._apply) if self._possible else answers(cancel)
 
@@ -201,7 +207,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
     def _judge(self) -> None:
         """Show the waived conditions, and enable the Apply button once nothing is missing."""
         self._failed.update()
-        whose = "" if self._whole == self._wanted else f"the end of {self._whole}"
+        whose = "" if self._whole == self._asked else f"the end of {self._whole}"
         said = (sign(Mark.REPORTED), (" matches", TextRole.PLAIN)) if self._matches else ((whose, TextRole.MUTED),)
         self._verdict.update(content([said]), layout=False)
         self._apply.disabled = bool(self.plan.unmet) or not self._matches

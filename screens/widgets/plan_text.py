@@ -106,7 +106,8 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
     """Show conditions; one that is not met with its fix, or the reason for waiving it."""
     for each in checks:
         mark = _check_mark(each)
-        says = f" {capital(each.what)}{f': {each.why}' if each.why else ''}"
+        what = each.refusal if not each.holds and (each.problem or each.unknown) else each.what
+        says = f" {capital(what)}{f': {each.why}' if each.why else ''}"
         yield from wrap_spans((sign(mark), (says, TextRole.PLAIN if each.holds else role(mark))), width)
         if each.waived:
             yield from wrap_spans((("  Waived: ", TextRole.MUTED), (each.waived, TextRole.PLAIN)), width)
