@@ -178,7 +178,7 @@ def operation_facts(line: OperationEntry) -> Iterator[Fact]:
         yield "By", line.journaled.caller or line.journaled.os_user
         for name, value in line.journaled.found.items():
             if value and value != line.plan.cluster_id:
-                yield capital(name.replace("_", " ")), value.splitlines()[0]
+                yield capital(name.replace("_", " ").replace("hsm", "HSM")), value.splitlines()[0]
 
 
 _NONE: tuple[Spans, ...] = (
