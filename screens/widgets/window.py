@@ -31,7 +31,17 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
 
     def name_keys(self, keys: Sequence[str]) -> None:
         """Show these keys, each with what it does."""
-        self.border_subtitle = " · ".join(keys)
+        self._keys = keys
+        self._draw_edge()
+
+    def on_mount(self) -> None:
+        """Say in the lower edge when there is more to see."""
+        for name in ("show_vertical_scrollbar", "scroll_y"):
+            self.watch(self, name, self._draw_edge, init=False)
+
+    def _draw_edge(self) -> None:
+        more = self.is_mounted and self.show_vertical_scrollbar and self.scroll_y < max(1, self.max_scroll_y)
+        self.border_subtitle = " · ".join((*("▼ more",) * more, *self._keys))
 
 
 def answers(*buttons: Button) -> HorizontalGroup:

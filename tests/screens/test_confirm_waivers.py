@@ -33,12 +33,12 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
     world, connection = _degraded(tmp_path)
     async with staged(connection, (100, 34)) as stage:
         await _adding(stage)
-        await stage.sees_line("× No HSM is degraded")
+        await stage.sees_line("× An HSM is degraded")
         await stage.sees_line("Fix: wait", "or --allow-degraded REASON")
         assert stage.app.focused is stage.app.screen.query(Input).first()
         assert _apply(stage).disabled
         await stage.pilot.press(*"maintenance", "space", *"4711")
-        await stage.sees_line("▲ No HSM is degraded")
+        await stage.sees_line("▲ An HSM is degraded")
         await stage.sees("Waived: maintenance 4711")
         await stage.pilot.press("enter")
         assert stage.app.focused is _apply(stage)

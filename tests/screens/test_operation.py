@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from threading import Event
 
-from hsmctl.screens.views.operation import OperationScreen
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
@@ -103,7 +105,7 @@ async def test_an_operation_that_is_open_already_stands_in_the_way_and_is_named_
     async with staged(world.hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
         await stage.enter("add")
-        await stage.sees_line("× No other operation is open on", CLUSTER)
+        await stage.sees_line("× Another operation is open on", CLUSTER)
         await stage.sees_line("Fix: hsmctl operation resume", BEGUN)
         await stage.sees("1 failed check cannot be waived")
         assert not stage.app.screen.query("#apply")
@@ -239,3 +241,14 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
         await stage.misses("{")
         await stage.press("enter")
         await stage.sees_line("Add 1 HSM to", "finished")
+
+
+def test_the_current_step_shows_its_time_against_the_usual_one() -> None:
+    began = World().clock.now()
+    plan = replace(_plan(), steps=(Step(action=ClusterAction.WAIT_HSM, says="wait", usual=timedelta(minutes=6)),))
+    run = RunningChange(plan=plan, began=began, number=1, step_began=began)
+    for minutes, end in ((3, "━─"), (9, "longer than usual")):
+        lines = step_lines(OperationEntry(operation_id="a", plan=plan, run=run), began + timedelta(minutes=minutes), 60)
+        step, bar = ("".join(text for text, _ in line) for line in lines)
+        assert step.rstrip().endswith(f"{minutes} min, usually 6 min")
+        assert end in bar
