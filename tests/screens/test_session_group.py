@@ -57,7 +57,7 @@ async def test_a_cluster_is_entered_with_its_own_context_arming_and_journal(tmp_
         await stage.press("enter")
         await stage.sees_line("staging › sandbox", "WRITE")
         await stage.enter("add")
-        await stage.sees("create an HSM")
+        await stage.sees("Create an HSM")
         await stage.pilot.press("right", "enter")
         await stage.settle()
         assert [len(cluster.hsms) for cluster in other.plane.clusters()] == [4]
