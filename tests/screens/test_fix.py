@@ -58,7 +58,7 @@ async def test_every_fix_is_understood() -> None:
                 assert (command.name, arguments) == OWN[text]
             else:
                 assert typed_values(forms.form(command.form), arguments) == FORMS[text], text
-        for line, name in (("cluster lab", "cluster"), ("check --via login", "sync check"), ("timeline", "timeline")):
+        for line, name in (("cluster lab", "cluster"), ("probe --local", "net probe"), ("timeline", "timeline")):
             assert (found := read_line(line, screen.commands, screen)[0])
             assert found.name == name
         assert (endless := read_line("sync watch", screen.commands, screen)[0])
