@@ -1,6 +1,25 @@
-"""The keys of a cluster as one replica lists them, and details of the selected key."""
+"""The keys of a cluster, a row for each key or pair, worst first."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from hsmctl.screens.widgets.glyph import keycap
+from hsmctl.screens.views.unavailable_command import why_refused
+
+from hsmctl.screens.state.key_rows import KeyRow, KeyRows, key_rows, list_keys, read_reports, REPORT_SECONDS
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.views.key_details import key_lines, lint_fix
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.facts import marked, section
+from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.glyph import rank
+from hsmctl.screens.state.command_list import CHECK, FIX
+from hsmctl.screens.state.command import Offer
+from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.key.rules.sharing import Reports
+from hsmctl.base.text_format import counted
+from hsmctl.base.marks import Tone
+from hsmctl.screens.views.unavailable_command import why_unavailable, read_line
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -41,16 +60,21 @@ def _form(verb: str, says: str, *, changes: bool = True, key: str = "") -> UiCom
     return UiCommand(name=verb, help=says, form=("key", verb), changes=changes, key=key)
 
 
-GENERATE = _form("generate", "create a key for one purpose")
+GENERATE = _form("generate", "create a key for one purpose", key="plus")
+USE = UiCommand(name="use", help="sign, encrypt or do anything else that this key allows", key="U")
+ROTATE = _form("rotate", "create a new key that replaces this one", key="T")
+DISABLE = _form("disable", "disable the marked keys, or this one", key="D")
+DELETE = _form("delete", "delete the marked keys, or this one", key="ctrl+d")
 MARK = UiCommand(name="mark", help="mark or unmark the selected key, and go to the next", key="space")
 MARK_ALL = UiCommand(name="mark_all", help="mark all keys shown, or unmark them", key="asterisk,m")
-EXPORT = _form("export", "write a public key or a certificate to a file", changes=False)
+EXPORT = _form("export", "write a public key or a certificate to a file", changes=False, key="E")
 SIGN = _form("sign", "sign a file with this key", changes=False)
 VERIFY = _form("verify", "verify a signature with this key", changes=False)
 KEYS = (
     MARK,
     MARK_ALL,
     GENERATE,
+    USE,
     _form("import", "import a key or a certificate from a file"),
     EXPORT,
     _form("wrap", "export this key, encrypted (wrapped) with another key"),
@@ -67,152 +91,199 @@ KEYS = (
     _form("issue", "issue a certificate for a request with this CA key", changes=False),
     _form("set", "change attributes of this key"),
     _form("rename", "change the label of this key"),
-    _form("rotate", "create a new key that replaces this one"),
-    _form("disable", "disable the marked keys, or this one"),
+    _form("share", "let other crypto users use the marked keys, or this one"),
+    _form("unshare", "stop sharing the marked keys, or this one"),
+    ROTATE,
+    DISABLE,
     _form("enable", "enable the marked keys, or this one"),
-    _form("delete", "delete the marked keys, or this one"),
+    DELETE,
 )
-
-
-_USES = ("extractable", "encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
-"""Attributes shown in a column: whether a key can be exported, and what it can do."""
-
-
-MATERIALS = {
-    MaterialKind.PUBLIC: "public key",
-    MaterialKind.MODULUS: "modulus",
-    MaterialKind.CHECK_VALUE: "check value (24 bits)",
+_NEEDS = {
+    **{use: use for use in ("sign", "verify", "encrypt", "decrypt", "derive")},
+    **dict.fromkeys(("mac", "csr", "selfsign", "issue"), "sign"),
 }
-"""Sources of a fingerprint, in words."""
-
-
-def finding_fact(finding: Violation) -> Fact:
-    """Return a broken lint rule and how to fix it."""
-    return finding.rule.rule_id, f"{finding.saw}; {ui_hint(finding.rule.fix)}"
-
-
-def key_facts(key: Key) -> Iterable[Fact]:
-    """Return the facts that the listing contains. Text from the token is made printable."""
-    yield "label", text(key.identity.label)
-    yield "id", key.identity.key_id.hex()
-    yield "class", str(key.identity.object_class)
-    yield "type", key.algorithm
-    yield "attributes", " ".join(sorted(key.attributes))
-    yield "fingerprint", f"{key.material.digest.hex()}" if key.material else "none; this object cannot be compared"
-    yield "computed from", MATERIALS[key.material.kind] if key.material else ""
-
-
-def _uses(key: Key) -> str:
-    return " ".join(name for name in _USES if name in key.attributes)
-
-
-def _fingerprint(key: Key) -> str:
-    return key.material.digest[:4].hex() if key.material else "–"
-
-
-KEY_COLUMNS: tuple[TableColumn[Key], ...] = (
-    TableColumn(heading=("KEY",), text=lambda key: str(key.identity), role=TextRole.STRONG, width=20, grows=True),
-    TableColumn(
-        heading=("CLASS",), text=lambda key: str(key.identity.object_class), width=10, grows=True, from_width=70
-    ),
-    TableColumn(heading=("TYPE",), text=lambda key: key.algorithm, width=9, grows=True),
-    TableColumn(
-        heading=("ID",),
-        text=lambda key: key.identity.key_id.hex(),
-        role=TextRole.MUTED,
-        width=8,
-        grows=True,
-        from_width=100,
-    ),
-    TableColumn(heading=("USES",), text=_uses, role=TextRole.MUTED, width=16, grows=True),
-    TableColumn(heading=("PRINT",), text=_fingerprint, role=TextRole.MUTED, width=8, from_width=100),
-)
-
-
-_READING = (((f"{Mark.PENDING.glyph} reading the keys from an HSM", TextRole.ACCENT),),)
+"""The commands that use a key, each with the use that the key must allow."""
+_OF_BOTH_HALVES = ("disable", "enable", "delete")
+_SECONDS = 180.0
+"""Time limit for listing keys, including the time to type a password."""
+_TOLD = 6
+"""Number of keys that a form names; the others are counted."""
 _NO_KEY = (
     (("This user can see no key.", TextRole.STRONG),),
     (("A crypto user sees its own keys, those shared with it, and public keys.", TextRole.MUTED),),
-    ((":generate aes --label NAME", TextRole.ACCENT), ("  creates one", TextRole.MUTED)),
+    keycap("+", "Generate a key"),
 )
+_COUNTS = (
+    (Mark.BAD, "failed", (Mark.BAD, Mark.DIFFERENT)),
+    (Mark.ATTENTION, "with warnings", (Mark.ATTENTION, Mark.ATTRIBUTES, Mark.PARTIAL)),
+    (Mark.UNPROVEN, "not checked", (Mark.UNPROVEN, Mark.UNREADABLE, Mark.PENDING)),
+    (Mark.REPORTED, "passed", (Mark.REPORTED,)),
+)
+_KINDS = {"secret": "secret key", "private": "private key", "public": "public key", "data": "data object"}
 
 
-_TOLD = 6
-"""Number of keys that a form names; the others are counted."""
-SEVERE = (Severity.HIGH, Severity.MEDIUM, Severity.LOW)
-SEVERITIES = {Severity.HIGH: Mark.BAD, Severity.MEDIUM: Mark.ATTENTION, Severity.LOW: Mark.ATTRIBUTES}
-"""The symbol of each severity."""
+def _name(row: KeyRow) -> Spans:
+    return sign(row.mark), (f" {row.key.identity}", TextRole.PLAIN)
+
+
+def _status(row: KeyRow) -> Spans:
+    return ((row.status, TextRole.MUTED if row.mark.tone is Tone.GOOD else role(row.mark)),)
+
+
+def _owner(row: KeyRow) -> str:
+    return ", ".join(row.reports[0].owners) if row.reports[0] else ""
+
+
+def _fingerprint(row: KeyRow) -> str:
+    return row.key.material.digest[:4].hex() if row.key.material else ""
+
+
+def _extra(name: str, text: Callable[[KeyRow], str], from_width: int) -> TableColumn[KeyRow]:
+    return TableColumn(heading=(name,), text=text, role=TextRole.MUTED, width=5, grows=True, from_width=from_width)
+
+
+_COLUMNS: tuple[TableColumn[KeyRow], ...] = (
+    TableColumn(heading=("KEY",), text=lambda row: str(row.key.identity), draw=_name, width=18, grows=True),
+    TableColumn(heading=("TYPE",), text=lambda row: row.key.algorithm, width=8, grows=True),
+    TableColumn(
+        heading=("CLASS",),
+        text=lambda row: " ".join((row.kind, *(half.identity.object_class for half in row.halves))),
+        draw=lambda row: ((row.kind, TextRole.MUTED),),
+        width=6,
+        grows=True,
+        from_width=66,
+    ),
+    TableColumn(
+        heading=("USES",),
+        text=lambda row: " ".join((*row.uses, *({"extractable"} & row.key.attributes))),
+        draw=lambda row: ((row.usage, TextRole.PLAIN),),
+        width=7,
+        grows=True,
+        from_width=66,
+    ),
+    _extra("OWNER", _owner, 100),
+    _extra("ID", lambda row: row.key.identity.key_id.hex(), 116),
+    _extra("PRINT", _fingerprint, 150),
+    TableColumn(
+        heading=("STATUS",),
+        text=lambda row: row.status,
+        draw=_status,
+        sort_key=lambda row: rank(row.mark),
+        width=17,
+        fills=True,
+    ),
+    _extra("LINT", lambda row: " ".join(dict.fromkeys(each.rule.rule_id for each in row.violations)), 150),
+)
 
 
 class KeyScreen(ClusterBaseScreen):
     """The list of keys."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *KEYS)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *KEYS, CHECK)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, MARK, COPY, SYNC, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, ROTATE, DISABLE, DELETE, FILTER)
+    details_beside = True
+    own: OwnData[Listing]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._listing: Listing | None = None
-        self._error: HsmctlError | None = None
-        self._asking = False
-        self._findings: Mapping[Identity, tuple[Violation, ...]] = {}
-        self.keys_table: Table[Key] = Table(self._columns(), lambda key: key.identity, id="keys", empty=_READING)
+        self._rows = KeyRows()
+        self._joined: tuple[object, object] = None, None
+        """The results of the check that the rows show."""
+        self._reports: Reports | HsmctlError | None = None
+        self._reported_in: int | None = None
+        """The epoch in which cloudhsm-cli was asked. It is slow, so only a change or `r` asks it again."""
+        self.keys_table: Table[KeyRow] = Table(_COLUMNS, lambda row: (row.key.identity, row.key.material), id="keys")
+        self.own = OwnData(self, "the keys", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, cluster, self.keys_table)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the keys were listed."""
-        return self._listing.inventory.taken_at if self._listing else None
 
     @property
     def reloads_by_itself(self) -> bool:
         """Not after a login was refused or a password was not entered."""
-        return not isinstance(self._error, Denied | UsageError)
+        return not isinstance(self.own.error, Denied | UsageError)
 
     @property
     def selected_id(self) -> str | None:
         """The label of the selected key."""
-        key = self.keys_table.current
-        return str(key.identity) if key else None
+        row = self.keys_table.current
+        return str(row.key.identity) if row else None
 
-    def on_mount(self) -> None:
-        """List the keys."""
-        super().on_mount()
-        self.verdict.draw(lambda _: [((" ", TextRole.PLAIN), *self._source())])
-        self.ask_keys()
+    @property
+    def chosen(self) -> tuple[KeyRow, ...]:
+        """The marked rows, or the selected one."""
+        current = self.keys_table.current
+        return self.keys_table.marked_items or ((current,) if current else ())
+
+    def show(self) -> None:
+        """Show what a new check has found."""
+        check = self.fleet.check(self.cluster)
+        if not check.running and (check.judgement is not self._joined[0] or check.coverage is not self._joined[1]):
+            self._join()
+
+    def list_note(self, shown: int, total: int) -> str:
+        """Count the marked rows, and the rows by kind."""
+        if shown < total or self.keys_table.marked:
+            picked = f"{len(self.keys_table.marked):,} marked · " if self.keys_table.marked else ""
+            return picked + super().list_note(shown, total)
+        return ", ".join(counted(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
 
     def describe(self, width: int) -> Description | None:
-        """Details of the selected key, or the error."""
-        key = self.keys_table.current
-        if key:
-            return str(key.identity), fact_lines(self._facts(key), width)
-        return error_details(self._error) if self._error else None
+        """Details of the selected key with all its attributes, or the error."""
+        row = self.keys_table.current
+        if row is None:
+            return super().describe(width)
+        halves = ((half.identity.object_class.removesuffix("-key"), " ".join(sorted(half.attributes))) for half in row.halves)
+        return str(row.key.identity), [*self._detail(Size(width, 0)), (), *section("Attributes", halves, width)]
 
     def action_refresh(self) -> None:
-        """List the keys again."""
-        self.ask_keys()
-
-    def reload(self) -> None:
-        """List the keys again."""
-        self.ask_keys()
+        """List the keys again, also with cloudhsm-cli."""
+        self._reported_in = None
+        self.reload()
 
     def action_mark(self) -> None:
         """Mark or unmark the selected key, and go to the next."""
         if self.keys_table.current:
             self.keys_table.mark([self.keys_table.current])
             self.keys_table.action_move(1)
-            self.verdict.refresh()
+            self.update_header()
 
     def action_mark_all(self) -> None:
         """Mark all keys shown, or unmark them if all are marked."""
         self.keys_table.mark(self.keys_table.rows.shown)
-        self.verdict.refresh()
+        self.update_header()
 
-    @property
-    def chosen(self) -> tuple[Key, ...]:
-        """The marked keys, or the selected one."""
-        current = self.keys_table.current
-        return self.keys_table.marked_items or ((current,) if current else ())
+    def action_use(self) -> None:
+        """Open the menu of what the selected key can do."""
+        from hsmctl.screens.widgets.actions_window import ActionsWindow
+
+        row = self.keys_table.current
+        if row is None:
+            self.warn("no key is selected")
+            return
+        others = ("csr", "selfsign", "issue", "sign", "verify") if row.kind == "secret" else ("mac",)
+        allowed = [name for name, use in _NEEDS.items() if use in row.uses and name not in others]
+        allowed += ["wrap"] if "extractable" in row.key.attributes else []
+        if offers := [offer for offer in self.offers() if offer.command.name in allowed]:
+            self.app.push_screen(ActionsWindow(f"Use {row.key.identity}", offers, self._chosen))
+        elif {"wrap", "unwrap"} & {*row.uses}:
+            self.warn(f"{row.key.identity} only wraps other keys: select one and type :wrap, or type :unwrap")
+        else:
+            self.warn(f"{row.key.identity} allows no use; if it was disabled, type :enable")
+
+    async def action_fix(self) -> None:
+        """Open the fix of the selected key. A key that differs is never changed from here."""
+        row = self.keys_table.current
+        if row and row.sync.differs:
+            self.action_go(SYNC.name)
+        elif row and row.violations:
+            command, arguments = read_line(lint_fix(row.violations[0])[1], self.commands, self)
+            if command is None:
+                self.action_describe()
+            elif why := why_refused(command, self):
+                self.warn(why)
+            else:
+                await self.perform(command, arguments)
+        else:
+            await super().action_fix()
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster and the chosen keys."""
@@ -222,17 +293,16 @@ class KeyScreen(ClusterBaseScreen):
         if not self.chosen or (len(self.chosen) > 1 and not field.several):
             self.warn(f"{form.path[-1]} takes one key" if self.chosen else "no key is selected")
             return None
-        known[field.name] = tuple(
-            map(exact_uris(self.keys_table.rows.items) if form.changes else _pair_uri, self.chosen)
-        )
+        keys = [half for row in self.chosen for half in (row.halves if form.path[-1] in _OF_BOTH_HALVES else (row.key,))]
+        known[field.name] = tuple(map(exact_uris(self._keys()) if form.changes else _pair_uri, keys))
         return known | ({"terms": ()} if form.field("terms") else {})
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the listed keys for completion, too."""
-        if takes is ArgumentKind.KEY and self._listing:
-            return sorted({str(key.identity) for key in self._listing.inventory.keys})
-        if takes is ArgumentKind.KEY_ID and self._listing:
-            return sorted({key.identity.key_id.hex() for key in self._listing.inventory.keys if key.identity.key_id})
+        if takes is ArgumentKind.KEY and self._rows.rows:
+            return sorted({str(key.identity) for key in self._keys()})
+        if takes is ArgumentKind.KEY_ID and self._rows.rows:
+            return sorted({key.identity.key_id.hex() for key in self._keys() if key.identity.key_id})
         return super().arguments(takes)
 
     def form_subject(self, form: Form) -> Sequence[Spans]:
@@ -241,117 +311,85 @@ class KeyScreen(ClusterBaseScreen):
             return ()
         more = len(self.chosen) - _TOLD
         lines = [
-            ((f"  {key.identity.object_class}  ", TextRole.MUTED), (str(key.identity), TextRole.STRONG))
-            for key in self.chosen[:_TOLD]
+            ((f"  {row.key.identity}", TextRole.STRONG), (f"  {row.key.algorithm} {_KINDS.get(row.kind, row.kind)}", TextRole.MUTED))
+            for row in self.chosen[:_TOLD]
         ]
-        return [*lines, *(((("  ", TextRole.PLAIN), (f"and {more:,} more", TextRole.STRONG)),) if more > 0 else ())]
+        return [*lines, *((((f"  and {more:,} more", TextRole.STRONG),),) if more > 0 else ())]
 
-    @work(group="keys", exclusive=True)
-    async def ask_keys(self) -> None:
-        """List the keys in the background; the old list stays until the new one arrives."""
-        self._asking = True
-        self._redraw()
+    def _keys(self) -> list[Key]:
+        return [half for row in self._rows.rows for half in row.halves]
+
+    async def _ask(self) -> Listing:
+        ask = partial(list_keys, self.session.connection, self.cluster, self.fleet.check(self.cluster))
+        return await call(ask, seconds=_SECONDS)
+
+    def _listed(self, listing: Listing) -> None:
+        self.list_panel.entitle(f"Keys visible to {listing.inventory.user}")
+        self._join()
+        if self._reported_in != self.session.epoch and listing.replica.cluster_id:
+            self._reported_in = self.session.epoch
+            self._read_reports(listing)
+
+    @work(group="reports", exclusive=True)
+    async def _read_reports(self, listing: Listing) -> None:
         try:
-            self._listing, self._error = await self.session.keys(self.cluster), None
-            self._findings, ordered = await call(partial(_judged, self._listing.inventory.keys))
-            self.keys_table.set_empty_text(_NO_KEY)
-            self.keys_table.show(ordered)
+            ask = partial(read_reports, self.session.connection, listing.replica)
+            self._reports = await call(ask, seconds=REPORT_SECONDS + 10.0)
         except HsmctlError as error:
-            self._error = error
-            self.keys_table.set_empty_text(error_lines(error, self.size.width))
-        finally:
-            self._asking = False
-            self._redraw()
+            self._reports = error
+        self._join()
 
-    def _redraw(self) -> None:
-        self.verdict.refresh()
+    @work(group="rows", exclusive=True)
+    async def _join(self) -> None:
+        if self.own.value is None:
+            return
+        check, reports = self.fleet.check(self.cluster), None if isinstance(self._reports, HsmctlError) else self._reports
+        self._joined = check.judgement, check.coverage
+        join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports)
+        try:
+            self._rows = await call(join, seconds=_SECONDS)
+        except HsmctlError as error:
+            self.own.error = error
+        if not self.own.error:
+            self.keys_table.set_empty_text(_NO_KEY)
+        self.keys_table.show(self._rows.rows)
+        self.verdict.update()
         self.update_header()
 
-    def _source(self) -> Spans:
-        """Which replica listed the keys, as which user, and when."""
-        pending: Spans = (sign(Mark.PENDING), (" loading", TextRole.ACCENT)) if self._asking else ()
-        if self._listing is None:
-            unread: Spans = (
-                (sign(Mark.UNREADABLE), (" the keys could not be read", TextRole.BAD)) if self._error else ()
-            )
-            return pending or unread
-        failed: Spans = (sign(Mark.UNREADABLE), (f" refresh failed, d shows details: {self._error}", TextRole.BAD))
-        inventory = self._listing.inventory
-        total = f" of {inventory.total:,}" if inventory.total is not None else ""
-        when = age(self.session.connection.clock.now(), inventory.taken_at)
-        seen = f"{len(inventory.keys):,}{total} objects as {inventory.user}"
-        words = f"{seen} on {self._listing.replica.name}, {when} old"
-        picked = len(self.keys_table.marked_items)
-        marked: Spans = ((f"   • {picked:,} marked", TextRole.ACCENT),) if picked else ()
-        read: Spans = (sign(Mark.REPORTED), (f" {words}", TextRole.PLAIN), *self._lint())
-        return *(failed if self._error else read), *marked, ("  ", TextRole.PLAIN), *pending
-
-    def _lint(self) -> Spans:
-        """How many keys break a lint rule, by severity."""
-        worst = Counter(found[0].rule.severity for found in self._findings.values())
-        counts = ((SEVERITIES[each], worst[each]) for each in SEVERE if worst[each])
-        told = [(f" {mark.glyph} {count:,}", role(mark)) for mark, count in counts]
-        return (("   lint", TextRole.MUTED), *told) if told else ()
+    def _verdict(self, listing: Listing, width: int) -> list[Spans]:
+        rows, inventory = self._rows, listing.inventory
+        counts = [(mark, word, sum(rows.marks[each] for each in marks)) for mark, word, marks in _COUNTS]
+        (_, _, failed), (_, _, warned), (_, _, unchecked), _ = counts
+        if rows.differing:
+            verdict = Mark.BAD, "not in sync", f"{counted(rows.differing, 'key')} not the same on every HSM"
+        elif failed or warned:
+            says = f"Lint found problems in {counted(failed + warned, 'key')}"
+            verdict = (Mark.BAD, "failed", says) if failed else (Mark.ATTENTION, "warning", says)
+        elif unchecked and self.fleet.check(self.cluster).running:
+            verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
+        elif unchecked:
+            verdict = Mark.UNPROVEN, "not checked", "No lint findings. Press c to check that every HSM has every key."
+        elif rows.rows:
+            verdict = Mark.REPORTED, "passed", "No lint findings, and every HSM has these keys"
+        else:
+            verdict = (Mark.PENDING, "reading", "Reading the keys") if inventory.keys else (Mark.UNPROVEN, "empty", "No keys")
+        total = f" of {inventory.total:,}" if inventory.total not in (None, len(inventory.keys)) else ""
+        source = (f"{len(inventory.keys):,}{total} objects listed on {listing.replica.name}", TextRole.MUTED)
+        found = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
+        return [*verdict_lines(*verdict, width), apart(found, (source,), width) if width >= 100 or len(found) < 7 else found]
 
     def _detail(self, room: Size) -> list[Spans]:
-        key = self.keys_table.current
-        if key is None:
+        row, at = self.keys_table.current, self.fleet.check(self.cluster).at
+        if row is None:
             return []
-        lines: list[Spans] = []
-        for each in self._findings.get(key.identity, ()):
-            rule, says = finding_fact(each)
-            lines += note_lines(sign(SEVERITIES[each.rule.severity]), f"{rule}  {says}", room.width)
-        told = fact_lines(key_facts(key), room.width)
-        gap: list[Spans] = [()] if lines and len(lines) + len(told) < room.height else []
-        return [*lines, *gap, *told]
-
-    def _facts(self, key: Key) -> Iterable[Fact]:
-        """Broken lint rules and facts of a key."""
-        yield from map(finding_fact, self._findings.get(key.identity, ()))
-        yield from key_facts(key)
-
-    def _columns(self) -> tuple[TableColumn[Key], ...]:
-        """The columns. They read the current findings each time they are drawn."""
-
-        def found(key: Key) -> tuple[Violation, ...]:
-            return self._findings.get(key.identity, ())
-
-        def drawn(key: Key) -> Spans:
-            worst = next(iter(found(key)), None)
-            return (sign(SEVERITIES[worst.rule.severity]), (f" {_rules(found(key))}", TextRole.PLAIN)) if worst else ()
-
-        lint = TableColumn(
-            heading=("LINT",),
-            text=lambda key: _rules(found(key)),
-            draw=drawn,
-            sort_key=lambda key: [SEVERE.index(each.rule.severity) for each in found(key)] or [len(SEVERE)],
-            width=7,
-            grows=True,
-        )
-        return (*KEY_COLUMNS[:3], lint, *KEY_COLUMNS[3:])
-
-
-def _order(key: Key) -> tuple[bytes, str, bytes]:
-    return key.identity.label, key.identity.object_class, key.identity.key_id
-
-
-def _judged(keys: Sequence[Key]) -> tuple[Mapping[Identity, tuple[Violation, ...]], Sequence[Key]]:
-    """Return the lint findings of each key, and the keys sorted by severity, then by name."""
-    found: dict[Identity, tuple[Violation, ...]] = {}
-    for finding in lint(keys):
-        found[finding.key.identity] = (*found.get(finding.key.identity, ()), finding)
-    return found, sorted(keys, key=lambda key: (_severity(found.get(key.identity, ())), *_order(key)))
-
-
-def _severity(found: Sequence[Violation]) -> int:
-    """Return the worst severity as a number; beyond the last one if there is no finding."""
-    return min((SEVERE.index(each.rule.severity) for each in found), default=len(SEVERE))
-
-
-def _rules(found: Sequence[Violation]) -> str:
-    """Return the id of the worst broken rule, and how many more there are."""
-    rules = list(dict.fromkeys(finding.rule.rule_id for finding in found))
-    return "".join(rules[:1]) + (f" +{len(rules) - 1}" if len(rules) > 1 else "")
+        if isinstance(self._reports, HsmctlError):
+            no_report = f"Unknown: only cloudhsm-cli reports owners and sharing ({self._reports})"
+        elif self._reports is None:
+            no_report = "Asking cloudhsm-cli" if self._reported_in is not None else ""
+        else:
+            no_report = "Unknown: cloudhsm-cli has no single report of it" if row.key.key_type else ""
+        checked = f"checked {at:%H:%M} UTC" if at else ""
+        return key_lines(row, room.width, checked=checked, no_report=no_report)
 
 
 def _pair_uri(key: Key) -> str:

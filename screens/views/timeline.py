@@ -2,6 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.facts import section, finding_lines, capital
+from hsmctl.screens.state.events import SOURCES, read_events, event_title, event_mark
+from hsmctl.screens.widgets.glyph import SPACE
+from functools import partial
+
 import re
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -31,9 +40,10 @@ from hsmctl.status.rules.event_groups import EventGroup, folded, where
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 
-_SIGNS = {Importance.ALARM: Mark.ATTENTION, Importance.CHANGE: Mark.REPORTED, Importance.SESSION: Mark.UNPROVEN}
-_NAME = 12
+_NAME = 15
 """Width of an event's subject."""
+_NEWEST = 10
+"""Number of a group's events that its details list."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,10 +73,10 @@ class TimelineRow:
 
     @property
     def what(self) -> str:
-        """What happened, in the words of the command line."""
+        """What happened."""
         if self.several:
-            return f"{len(self.fold.members)} × {self.fold.kind}"
-        return f"{self.last.says}: FAILED, {self.last.failed}" if self.last.failed else self.last.says
+            return f"{event_title(self.last) if self.last.failed else capital(self.fold.kind)} ({len(self.fold.members):,} times)"
+        return event_title(self.last)
 
 
 def event_rows(events: Sequence[TimelineEvent], opened: Collection[Hashable]) -> Iterator[TimelineRow]:
@@ -82,68 +92,50 @@ def event_rows(events: Sequence[TimelineEvent], opened: Collection[Hashable]) ->
 
 def event_details(line: TimelineRow, width: int) -> list[Spans]:
     """Show all details of an event, or a summary of a group."""
-    if not line.several:
-        return fact_lines(_facts(line.last), width)
-    first, last = line.fold.first, line.last
-    says = list(dict.fromkeys(event.says for event in reversed(line.fold.members)))
-    known = [
-        ("time", f"{instant(first.at)} to {instant(last.at)}"),
-        ("source", f"{last.source}, {last.grade}"),
-        ("on", " ".join(last.on)),
-        ("events", f"{counted(len(line.fold.members), 'event')}: {'; '.join(says)}"),
-    ]
-    return fact_lines(known, width)
-
-
-def _facts(event: TimelineEvent) -> Iterator[Fact]:
-    yield "time", instant(event.at)
-    yield "source", f"{event.source}, {event.grade}"
-    yield "who", event.who
-    yield "from", event.address
-    yield "operation", event.what
-    yield "on", " ".join(event.on)
-    yield "failed", event.failed
-    yield "reference", event.reference
+    first, last, mark = line.fold.first, line.last, event_mark(line.last)
+    lines = finding_lines(mark, line.what, last.failed, width) if mark else []
+    time = f"{instant(first.at)} to {instant(last.at)}" if line.several else instant(last.at)
+    what = ("What", "" if mark else line.what), ("Time", time), ("Where", " ".join(last.on))
+    lines += section("Event", what, width) + section("Caller", (("Who", last.who), ("Address", last.address)), width)
+    source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
+    newest = line.fold.members[: -_NEWEST - 1 : -1] if line.several else ()
+    members = ((f"{each.at:%H:%M:%S}", event_title(each)) for each in newest)
+    return [*lines, *section("Source", source, width), *section("Newest of them (enter lists all)", members, width)]
 
 
 def _when(line: TimelineRow) -> str:
     return f"{line.last.at:%m-%d %H:%M:%S}"
 
 
-def _time(line: TimelineRow) -> Spans:
-    mark = Mark.BAD if line.last.failed else _SIGNS[line.last.weight]
-    return sign(mark), (f" {_when(line)}", TextRole.MUTED if line.within else TextRole.PLAIN)
-
-
 def _searched(line: TimelineRow) -> str:
     """Return the text that filters search: all events of a group."""
-    return "; ".join([line.what, *dict.fromkeys(event.says for event in line.fold.members if line.several)])
+    return "; ".join([line.what, *dict.fromkeys(event.says for event in line.fold.members)])
 
 
 def _what(line: TimelineRow) -> Spans:
-    role = (
-        TextRole.BAD
-        if line.last.failed
-        else TextRole.STRONG
-        if line.last.weight is Importance.ALARM
-        else TextRole.PLAIN
-    )
-    fold = ("▾ " if line.unfolded else "▸ " if line.several else "  " if line.within else "", TextRole.ACCENT)
-    return fold, (line.what, role)
+    mark = event_mark(line.last)
+    fold = "▼ " if line.unfolded else "► " if line.several else "  " if line.within else ""
+    return sign(mark) if mark else SPACE, (f" {fold}", TextRole.ACCENT), (line.what, TextRole.PLAIN)
 
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
-    TableColumn(heading=("TIME",), text=_when, draw=_time, sort_key=lambda line: line.last.at, width=16),
-    TableColumn(heading=("SOURCE",), text=lambda line: line.last.source, role=TextRole.MUTED, width=10),
-    TableColumn(heading=("WHO",), text=lambda line: line.last.who.rpartition("/")[2] or "–", width=12),
+    TableColumn(heading=("TIME",), text=_when, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
+    TableColumn(heading=("WHAT",), text=_searched, draw=_what, width=20, fills=True),
+    TableColumn(heading=("WHO",), text=lambda line: line.last.who.rpartition("/")[2], width=12),
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
-        draw=lambda line: ((shortened(where(line.last.on), _NAME), TextRole.MUTED),),
+        draw=lambda line: ((shortened(where([it for it in line.last.on if it[:8] != "cluster-"]), _NAME), TextRole.MUTED),),
         width=_NAME,
         from_width=100,
     ),
-    TableColumn(heading=("WHAT",), text=_searched, draw=_what, width=20, grows=True),
+    TableColumn(
+        heading=("SOURCE",),
+        text=lambda line: f"{SOURCES[line.last.source]} {line.last.source}",
+        draw=lambda line: ((SOURCES[line.last.source], TextRole.MUTED),),
+        width=10,
+        from_width=90,
+    ),
 )
 
 
@@ -153,9 +145,6 @@ USUAL = "24h"
 _NAMED = 2
 """Number of sources named for each reason."""
 _UNITS = {"m": 60.0, "h": 3_600.0, "d": 86_400.0}
-_ASKING: tuple[Spans, ...] = (
-    ((f"{Mark.PENDING.glyph} reading CloudTrail, the HSMs' audit logs and the journal", TextRole.ACCENT),),
-)
 _NONE: tuple[Spans, ...] = (
     (("No events were found in this period.", TextRole.STRONG),),
     ((":since 7d", TextRole.ACCENT), ("  shows the last 7 days; CloudTrail is up to 15 minutes late", TextRole.MUTED)),
@@ -168,68 +157,48 @@ class TimelineScreen(ClusterBaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, SESSIONS, ALARMS, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
+    own: OwnData[Timeline]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._since, self._until = USUAL, ""
-        self._sessions = self._alarms = self._asking = False
-        self._found: Timeline | None = None
-        self._kept = 0
-        """Number of events shown."""
-        self._error: HsmctlError | None = None
+        self._sessions = self._alarms = False
+        self._counts = Counter[Importance]()
         self._opened: frozenset[Hashable] = frozenset()
         """The groups that are open."""
-        self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline", empty=_ASKING)
+        self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
+        self.own = OwnData(
+            self, "CloudTrail, the audit logs and the journal", self._ask, show=self._fill, judge=self._verdict, empty=_NONE
+        )
         super().__init__(session, cluster, self.events)
 
     @property
-    def data_time(self) -> datetime | None:
-        """When the list was read."""
-        return self._found.until if self._found else None
+    def detail_title(self) -> str:
+        """The same for all events."""
+        return "Details"
 
     @property
     def selected_id(self) -> str | None:
         """The event's reference at its source."""
         return self.events.current.last.reference if self.events.current else None
 
-    def on_mount(self) -> None:
-        """Read the events."""
-        super().on_mount()
-        self.verdict.draw(lambda room: self._reach(room.width))
-        self.read()
-
     @property
     def reloads_by_itself(self) -> bool:
         """Only if the period ends now."""
         return not self._until
-
-    def describe(self, width: int) -> Description | None:
-        """All details of the selected event, or the error."""
-        line = self.events.current
-        if line is None:
-            return error_details(self._error) if self._error else None
-        return line.what, event_details(line, width)
 
     def action_open(self) -> None:
         """Open a group, the operation of an event, or else the event's details."""
         line = self.events.current
         if line is not None and line.several:
             self._opened ^= {line.identity}
-            self._fill()
+            self._fill(self.own.value)
             return
         event = line.last if line else None
         if event is None or event.source is not EventSource.JOURNAL or not event.reference:
             self.action_describe()
             return
         self.hsmctl_app.go("operation", None, event.reference)
-
-    def action_refresh(self) -> None:
-        """Read the events again."""
-        self.read()
-
-    def reload(self) -> None:
-        """Read the events again."""
-        self.read()
 
     def action_since(self, wanted: str = "") -> None:
         """Set the beginning of the period."""
@@ -242,31 +211,19 @@ class TimelineScreen(ClusterBaseScreen):
     def action_sessions(self) -> None:
         """Show or hide logins and logouts."""
         self._sessions = not self._sessions
-        self._fill()
+        self._fill(self.own.value)
 
     def action_alarms(self) -> None:
         """Show only alarms, or all events."""
         self._alarms = not self._alarms
-        self._fill()
+        self._fill(self.own.value)
 
-    @work(group="timeline", exclusive=True)
-    async def read(self) -> None:
-        """Read all sources in the background; the old list stays until then."""
-        now, service = self.session.connection.clock.now(), self.session.connection
-        self._asking = True
-        self.verdict.refresh()
-        try:
-            since, until = parse_time(self._since, now), parse_time(self._until, now) if self._until else now
-            name = self._cluster.cluster_id
-            self._found = await call(
-                lambda: service.use(Timelines).collect(name, since, until, SECONDS), seconds=2 * SECONDS
-            )
-            self._error = None
-        except HsmctlError as error:
-            self._error = error
-        finally:
-            self._asking = False
-            self._fill()
+    async def _ask(self) -> Timeline:
+        connection = self.session.connection
+        now = connection.clock.now()
+        since, until = parse_time(self._since, now), parse_time(self._until, now) if self._until else now
+        read = partial(read_events, connection, self._cluster.cluster_id, since, until, SECONDS)
+        return await call(read, seconds=2 * SECONDS)
 
     def _ask_for(self, since: str, until: str) -> None:
         """Change the period, if it is valid."""
@@ -280,42 +237,40 @@ class TimelineScreen(ClusterBaseScreen):
             self.warn(f"{instant(begin)} is not earlier than {instant(end)}")
             return
         self._since, self._until = since, until
-        self.read()
+        self.reload()
 
-    def _fill(self) -> None:
-        if self._error:
-            self.events.set_empty_text(error_lines(self._error, self.size.width))
-        else:
-            self.events.set_empty_text(_NONE)
-        if self._found:
-            kept = [each for each in self._found.happenings if self._wanted(each)]
-            self._kept = len(kept)
-            self.events.show(list(event_rows(kept, self._opened)))
-        self.verdict.refresh(layout=True)
-        self.update_header()
+    def _fill(self, found: Timeline | None) -> None:
+        if found:
+            self._counts = Counter(each.weight for each in found.happenings)
+            self.events.show(list(event_rows([*filter(self._wanted, found.happenings)], self._opened)))
+            until = f"{found.until:%m-%d %H:%M}" if self._until else "now"
+            self.list_panel.entitle(f"{'Alarms' if self._alarms else 'Events'} from {found.since:%m-%d %H:%M} to {until} (UTC)")
+            self.verdict.update()
+            self.update_header()
+
+    def list_note(self, shown: int, total: int) -> str:
+        """Count the rows, and the hidden logins."""
+        hidden = 0 if self._sessions or self._alarms else self._counts[Importance.SESSION]
+        return super().list_note(shown, total) + (f" · e shows {counted(hidden, 'session event')}" if hidden else "")
 
     def _wanted(self, event: TimelineEvent) -> bool:
         if self._alarms:
             return event.weight is Importance.ALARM
         return self._sessions or event.weight is not Importance.SESSION
 
-    def _reach(self, width: int) -> Iterator[Spans]:
-        """Show the period, hidden events, and the sources that could not be read."""
-        pending: Spans = (sign(Mark.PENDING), (" loading   ", TextRole.ACCENT)) if self._asking else ()
-        if self._error:
-            pending = (*pending, sign(Mark.UNREADABLE), (f" {self._error} · press d for details   ", TextRole.BAD))
-        found = self._found
-        if found is None:
-            yield ((" ", TextRole.PLAIN), *pending)
-            return
-        until = instant(found.until) if self._until else "now"
-        left = sum(each.weight is Importance.SESSION for each in found.happenings) if not self._sessions else 0
-        says = f"{counted(self._kept, 'event')} from {instant(found.since)} to {until}"
-        only = "   alarms only" if self._alarms else f"   {counted(left, 'session event')} hidden" if left else ""
-        mark = Mark.PARTIAL if found.unread else Mark.REPORTED
-        yield (" ", TextRole.PLAIN), *pending, sign(mark), (f" {says}", TextRole.PLAIN), (only, TextRole.MUTED)
+    def _verdict(self, found: Timeline, width: int) -> Iterator[Spans]:
+        """Count alarms and changes, and name the sources that could not be read."""
+        alarms, changes = self._counts[Importance.ALARM], self._counts[Importance.CHANGE]
+        says = f"{counted(alarms, 'alarm')} and {counted(changes, 'other event')}"
+        if alarms:
+            yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarm: deleted, opened or failed")
+        elif found.unread:
+            yield from verdict_lines(Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width)
+        else:
+            says = f"{counted(changes, 'event')}; nothing was deleted, opened or refused"
+            yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
         for why, sources in _reasons(found.unread).items():
-            yield from note_lines(sign(Mark.UNREADABLE), f"UNKNOWN: {listed(sources, _NAMED)}: {why}", width)
+            yield from note_lines(sign(Mark.UNREADABLE), f"Could not read {listed(sources, _NAMED)}: {why}", width)
 
     def _detail(self, room: Size) -> list[Spans]:
         line = self.events.current

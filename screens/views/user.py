@@ -2,6 +2,16 @@
 
 from __future__ import annotations
 
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.facts import section, finding_lines, capital
+from hsmctl.screens.widgets.detail import Detail, heading
+from hsmctl.screens.widgets.panel import Panel, Area
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.state.command_list import FIX
+from textual.app import ComposeResult
+from hsmctl.host.rules.user import Trouble, FULL, APPLIANCE
+
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -44,20 +54,20 @@ def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     approvers = [user.name for user in state.admins if user.approves]
     needed = largest(state.values)
     spare = len(approvers) - needed
-    yield (" approvals needed  ", TextRole.MUTED), (_asked(state.values), TextRole.PLAIN)
+    yield (" Approvals needed  ", TextRole.MUTED), (_asked(state.values), TextRole.PLAIN)
     mark = Mark.REPORTED if not needed or spare > 0 else Mark.ATTENTION if spare == 0 else Mark.BAD
     said = f" {', '.join(approvers) or 'none'}"
     yield (
-        (" approvers         ", TextRole.MUTED),
+        (" Approvers         ", TextRole.MUTED),
         sign(mark),
         (said, TextRole.PLAIN),
         (_spare(spare, needed), role(mark)),
     )
     others = [user.name for user in state.admins if not user.approves]
     if others:
-        yield (" not registered    ", TextRole.MUTED), (", ".join(others), TextRole.MUTED)
+        yield (" Not registered    ", TextRole.MUTED), (", ".join(others), TextRole.MUTED)
     if not needed:
-        yield (" next              ", TextRole.MUTED), _first_step(approvers)
+        yield (" Next              ", TextRole.MUTED), _first_step(approvers)
 
 
 def _spare(spare: int, needed: int) -> str:
@@ -79,12 +89,12 @@ def _first_step(approvers: Sequence[str]) -> tuple[str, TextRole]:
 def token_lines(tokens: Sequence[QuorumToken] | None, told_at: datetime, now: datetime) -> Iterator[Spans]:
     """Show each open token: its purpose, its approvals, and the time left."""
     if tokens is None:
-        yield (" open              ", TextRole.MUTED), ("unknown: the cluster does not list them", TextRole.MUTED)
+        yield (" Open              ", TextRole.MUTED), ("unknown: the cluster does not list them", TextRole.MUTED)
     for token in tokens or ():
         life = timedelta(seconds=token.seconds) if token.seconds is not None else TOKEN_LIFE
         words = f" {token.service} for {token.user}  {_dots(token.approvals or 0, token.required or 0)}  "
         yield (
-            (" open              ", TextRole.MUTED),
+            (" Open              ", TextRole.MUTED),
             sign(Mark.PENDING),
             (words, TextRole.PLAIN),
             _left(told_at + life - now),
@@ -94,19 +104,19 @@ def token_lines(tokens: Sequence[QuorumToken] | None, told_at: datetime, now: da
 def approval_file_lines(path: str, asked: ApprovalBundle, approvers: Sequence[str], now: datetime) -> Iterator[Spans]:
     """Show what a file asks approval for, who has signed, who can still sign, and the time left."""
     missing = asked.needs - len(asked.signers)
-    yield ((f" APPROVAL {path}", TextRole.STRONG),)
-    yield (" asked             ", TextRole.MUTED), (f"{asked.asked_by}: {asked.says}", TextRole.STRONG)
-    yield (" on                ", TextRole.MUTED), (asked.cluster_id, TextRole.PLAIN)
+    yield heading("Approval", path)
+    yield (" Asked             ", TextRole.MUTED), (f"{asked.asked_by}: {asked.says}", TextRole.STRONG)
+    yield (" On                ", TextRole.MUTED), (asked.cluster_id, TextRole.PLAIN)
     signed = f" {', '.join(asked.signers) or 'none yet'}   {_dots(len(asked.signers), asked.needs)}"
     yield (
-        (" signed            ", TextRole.MUTED),
+        (" Signed            ", TextRole.MUTED),
         sign(Mark.REPORTED if missing <= 0 else Mark.PENDING),
         (signed, TextRole.PLAIN),
     )
-    yield (" left              ", TextRole.MUTED), _left(asked.expires_at - now)
+    yield (" Left              ", TextRole.MUTED), _left(asked.expires_at - now)
     if missing > 0 and asked.expires_at > now:
         others = ", ".join(name for name in approvers if name not in asked.signers) or "an approver"
-        yield (" next              ", TextRole.MUTED), (f"type :approve, or send the file to {others}", TextRole.ACCENT)
+        yield (" Next              ", TextRole.MUTED), (f"type :approve, or send the file to {others}", TextRole.ACCENT)
 
 
 def _asked(by_service: Mapping[str, int | None]) -> str:
@@ -130,19 +140,16 @@ def _left(left: timedelta) -> tuple[str, TextRole]:
 USER_SECONDS = 150.0
 """Time limit for cloudhsm-cli on a client host."""
 
-_ROOMY = 110
-"""Width from which user and quorum are shown side by side."""
-_ASKING: tuple[Spans, ...] = (
-    ((f"{Mark.PENDING.glyph} reading users with cloudhsm-cli on a client host", TextRole.ACCENT),),
+CREATE = form_command("create_user", "create a user on all HSMs", "user", "create")._replace(key="plus", label="create")
+DELETE = form_command("delete_user", "delete this user from all HSMs", "user", "delete")._replace(
+    key="ctrl+d", label="delete"
 )
-
-
 _OWN = (
-    form_command("create_user", "create a user on all HSMs", "user", "create"),
+    CREATE,
     form_command("password", "change this user's password on all HSMs", "user", "change-password"),
     form_command("unlock", "unlock this user by setting a password", "user", "unlock"),
     form_command("repair", "make this user equal on all HSMs", "user", "repair"),
-    form_command("delete_user", "delete this user from all HSMs", "user", "delete"),
+    DELETE,
     UiCommand(name="bundle", help="show what a file asks approval for", takes=ArgumentKind.PATH),
     form_command("approve", "approve the request in a file with your key", "quorum", "sign", changes=False),
     form_command("register", "make this admin an approver", "quorum", "register"),
@@ -151,6 +158,21 @@ _OWN = (
 )
 _ABOUT_ONE = {("user", verb) for verb in ("change-password", "unlock", "repair", "delete")} | {("quorum", "register")}
 """Commands about the selected user."""
+_TROUBLES = {
+    Trouble.ROLE: ("role differs", "Has another role on some HSMs, so logins can fail."),
+    Trouble.COVERAGE: ("not on every HSM", "Logins fail on the HSMs that lack this user. Users are not synchronized."),
+    Trouble.LOCKED: ("locked", "Cannot log in until an admin sets a new password."),
+    Trouble.LOCKED_SOMEWHERE: ("locked on some HSMs", "Logins fail there until an admin sets a new password."),
+    Trouble.MFA: ("MFA differs", "MFA is not the same on every HSM, so logins can fail."),
+    Trouble.QUORUM: ("approver key differs", "Approvals can fail until this admin registers again."),
+    Trouble.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
+}
+"""Each problem in a few words, and its effect."""
+_ROLES = {
+    "admin": "Creates users and sets passwords and quorum values. Cannot use keys.",
+    "crypto-user": "Creates, uses and shares keys. Cannot manage users.",
+    "unactivated-admin": "Becomes the first admin when the cluster is activated.",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,63 +189,61 @@ class UserScreen(ClusterBaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, SYNC, COPY, FILTER, LINE, HELP)
+    own: OwnData[UserListing]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._people: UserListing | None = None
-        self._error: HsmctlError | None = None
-        self._asking = False
         self._bundle_path = ""
         self._bundle: ApprovalBundle | None = None
         """What that file asks approval for."""
-        self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users", empty=_ASKING)
+        self._quorum = Detail()
+        self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users")
+        self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=_verdict)
         super().__init__(session, cluster, self.users)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the users were read."""
-        return self._people.at if self._people else None
 
     @property
     def reloads_by_itself(self) -> bool:
         """Not after a login was refused or a password was not entered."""
-        return not isinstance(self._error, Denied | UsageError)
+        return not isinstance(self.own.error, Denied | UsageError)
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        return *((FIX,) if self.problem else ()), CREATE, DELETE, DESCRIBE, FILTER
+
+    @property
+    def problem(self) -> Problem | None:
+        """The first problem of the selected user."""
+        user = self.users.current
+        if user is None or user.sound or user.troubles[0] is Trouble.UNKNOWN:
+            return super().problem
+        trouble = user.troubles[0]
+        fix = f"hsmctl {'user unlock' if trouble is Trouble.LOCKED else trouble.repair} {shell_word(user.name)}"
+        return Problem(mark=Mark.BAD, brief=trouble, text=trouble, noun=self.noun, fix=fix, cluster=self.cluster)
 
     @property
     def selected_id(self) -> str | None:
         """The name of the selected user."""
         return self.users.current.name if self.users.current else None
 
-    def on_mount(self) -> None:
-        """Read the users."""
-        super().on_mount()
-        self.verdict.draw(lambda _: [((" ", TextRole.PLAIN), *self._reach())])
-        self.read()
-
-    def show(self) -> None:
-        """Show the progress of changes, which may wait for approvals."""
-        self.detail.update()
+    def body(self) -> ComposeResult:
+        """The verdict, the users, and below them the selected one beside the quorum."""
+        self.list_panel.entitle("Users")
+        self._quorum.draw(lambda room: [part for line in self._quorum_part() for part in wrap_spans(line, room.width)])
+        yield from (self.verdict, self.list_panel)
+        yield Area(self.detail_panel, Panel("Quorum", self._quorum, id="quorum"), id="below")
 
     def update_header(self) -> None:
-        """Update the countdown of open approvals."""
+        """Update the progress of changes and the countdown of open approvals."""
         super().update_header()
-        if self._bundle or (self._people and self._people.quorum.tokens):
-            self.detail.refresh()
+        if self.on_top:
+            self._quorum.update()
 
     def describe(self, width: int) -> Description | None:
-        """All details of the selected user, or the error."""
+        """All details of the selected user and the quorum, or the error."""
         user = self.users.current
         if user is None:
-            return error_details(self._error) if self._error else None
-        return user.name, [*_amiss(user, width), *fact_lines(_facts(user), width)]
-
-    def reload(self) -> None:
-        """Read the users again."""
-        self.read()
-
-    def action_refresh(self) -> None:
-        """Read the users again."""
-        self.read()
+            return super().describe(width)
+        return user.name, [*self._detail(Size(width, 0)), heading("Quorum"), *self._quorum_part()]
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, the selected user, and the approval file."""
@@ -253,122 +273,99 @@ class UserScreen(ClusterBaseScreen):
     def action_bundle(self, path: str = "") -> None:
         """Show an approval file; without a path, close it."""
         self._bundle_path, self._bundle = path, None
-        self.read()
+        self.reload()
 
-    @work(group="users", exclusive=True)
-    async def read(self) -> None:
-        """Read users and quorum in the background; the old list stays until then."""
-        self._asking = True
-        self.verdict.refresh()
-        try:
-            if self._bundle_path:
-                self._bundle = await call(lambda: self.session.connection.use(ApprovalSigner).read(self._bundle_path))
-                self.detail.draw(self._detail)
-            self._people, self._error = await call(self._ask, seconds=USER_SECONDS), None
-            self.users.show(sorted(self._people.users.users, key=lambda user: (user.sound, user.role, user.name)))
-        except UsageError as error:
-            self._bundle_path = ""
-            self.warn(f"{error} · {error.hint}")
-        except HsmctlError as error:
-            self._error = error
-            self.users.set_empty_text(error_lines(error, self.size.width))
-        finally:
-            self._asking = False
-            self.verdict.refresh()
-            self.detail.draw(self._detail)
-            self.update_header()
-
-    def _ask(self) -> UserListing:
+    async def _ask(self) -> UserListing:
         connection, cluster = self.session.connection, self.cluster
-        users = connection.use(UserAccounts).list(cluster)
-        return UserListing(
-            users=users, quorum=connection.use(Quorums).state(cluster, users.host), at=connection.clock.now()
-        )
+        if self._bundle_path:
+            try:
+                self._bundle = await call(lambda: connection.use(ApprovalSigner).read(self._bundle_path))
+            except HsmctlError as error:
+                self._bundle_path, self._bundle = "", None
+                self.warn(f"{error} · {error.hint}")
+            self._quorum.update()
 
-    def _reach(self) -> Spans:
-        """The result, which host reported it, and for how many HSMs."""
-        pending: Spans = (sign(Mark.PENDING), (" loading  ", TextRole.ACCENT)) if self._asking else ()
-        if self._people is None:
-            return pending
-        if self._error:
-            return *pending, sign(Mark.UNREADABLE), (f" refresh failed: {self._error}", TextRole.BAD)
-        users = self._people.users
-        wrong = sum(not user.sound for user in users.users)
-        partial = users.connected < users.active
-        mark = Mark.BAD if wrong else Mark.PARTIAL if partial else Mark.REPORTED
-        agree = f"users agree{' on these HSMs' if partial else ''} (reported)"
-        words = f"{counted(wrong, 'user')} with problems" if wrong else agree
-        far = f"   read by {users.host} from {connected_hsms(users.connected, users.active)}"
-        return *pending, sign(mark), (f" {words}", role(mark)), (far, TextRole.WARN if partial else TextRole.MUTED)
+        def read() -> UserListing:
+            users = connection.use(UserAccounts).list(cluster)
+            quorum = connection.use(Quorums).state(cluster, users.host)
+            return UserListing(users=users, quorum=quorum, at=connection.clock.now())
+
+        return await call(read, seconds=USER_SECONDS)
+
+    def _listed(self, people: UserListing) -> None:
+        self.users.show(sorted(people.users.users, key=lambda user: (user.sound, user.role, user.name)))
 
     def _detail(self, room: Size) -> list[Spans]:
-        """User and quorum side by side; with little room, the user's problems above the quorum."""
-        user, quorum_part = self.users.current, list(self._quorum_part())
+        user = self.users.current
         if user is None:
-            return quorum_part
-        if room.width >= _ROOMY:
-            part = room.width * 2 // 5
-            return side_by_side(_told(user, part), quorum_part, part)
-        amiss = [*_amiss(user, room.width), ()] if user.troubles else []
-        return [*amiss, *quorum_part]
+            return []
+        lines: list[Spans] = []
+        for index, trouble in enumerate(user.troubles):
+            brief, effect = _TROUBLES[trouble]
+            fix = {Trouble.LOCKED: "Unlock", Trouble.QUORUM: "Register again", Trouble.UNKNOWN: ""}.get(trouble, "Repair")
+            lines += finding_lines(_mark(user), capital(brief), effect, room.width, fix="" if index else fix)
+        return [*lines, *section("", _facts(user), room.width)]
 
     def _quorum_part(self) -> Iterator[Spans]:
         """Running changes, the approval file, open tokens, needed approvals, and approvers."""
-        people, now = self._people, self.session.connection.clock.now()
+        people, now = self.own.value, self.session.connection.clock.now()
         yield from change_lines(self.fleet.runs, self.cluster)
         if self._bundle is not None:
             approvers = [each.name for each in people.quorum.admins if each.approves] if people else []
             yield from approval_file_lines(self._bundle_path, self._bundle, approvers, now)
             yield ()
         if people is not None:
-            yield ((" QUORUM", TextRole.STRONG),)
             yield from token_lines(people.quorum.tokens, people.at, now)
             yield from quorum_lines(people.quorum)
 
 
-def _told(user: HsmUser, width: int) -> Iterator[Spans]:
-    """Show a user's problems and facts."""
-    yield ((f" {user.name}", TextRole.STRONG),)
-    yield from _amiss(user, width)
-    yield from fact_lines(_facts(user), width)
+def _verdict(people: UserListing, width: int) -> list[Spans]:
+    users = people.users
+    wrong = [user for user in users.users if not user.sound]
+    source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
+    if wrong:
+        mark = min(map(_mark, wrong), key=list(Mark).index)
+        verdict = mark, "failed" if mark is Mark.BAD else "unknown", f"{counted(len(wrong), 'user')} with problems"
+    elif users.connected < users.active:
+        verdict = Mark.PARTIAL, "incomplete", "The users agree on the connected HSMs"
+    else:
+        verdict = Mark.REPORTED, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
+    return verdict_lines(*verdict, width, source) if width >= 116 else [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
 
 
-def _amiss(user: HsmUser, width: int) -> Iterator[Spans]:
-    """Show what is wrong with a user, and how to fix it."""
-    for trouble in user.troubles:
-        yield from note_lines(sign(Mark.BAD), f"{user.name}: {trouble}", width)
-        fix = ui_hint(f"hsmctl {trouble.repair} {shell_word(user.name)}")
-        yield from wrap_spans(((f"   {fix}", TextRole.ACCENT),), width)
+def _mark(user: HsmUser) -> Mark:
+    return Mark.REPORTED if user.sound else Mark.UNREADABLE if user.troubles == (Trouble.UNKNOWN,) else Mark.BAD
 
 
 def _facts(user: HsmUser) -> Iterator[Fact]:
-    yield "role", user.role
-    yield "locked", "no" if user.locked == "false" else user.locked
-    yield "second factor", user.mfa or "none"
-    yield "approver", user.quorum or "no"
-    yield "coverage", user.coverage
+    yield "Role", "Belongs to CloudHSM, which synchronizes keys with it." if user.name == APPLIANCE else _ROLES.get(user.role, user.role)
+    yield "Locked", _locked(user)
+    yield "MFA", user.mfa or "off"
+    yield "Approver", user.quorum or "no"
+    yield "Coverage", "on every connected HSM" if user.coverage == FULL else user.coverage
     yield from ((name.replace("-", " "), str(value)) for name, value in user.more.items())
 
 
-def _wrong(user: HsmUser) -> str:
-    return "; ".join(user.troubles)
+def _locked(user: HsmUser) -> str:
+    return {"false": "no", "true": "yes"}.get(user.locked, user.locked)
 
 
-def _drawn(user: HsmUser) -> Spans:
-    return sign(Mark.REPORTED if user.sound else Mark.BAD), (f" {user.name}", TextRole.STRONG)
+def _status(user: HsmUser) -> str:
+    return ", ".join(_TROUBLES[each][0] for each in user.troubles)
 
 
 _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
-    TableColumn(heading=("USER",), text=lambda user: user.name, draw=_drawn, width=18),
-    TableColumn(heading=("ROLE",), text=lambda user: user.role, width=24),
     TableColumn(
-        heading=("LOCKED",), text=lambda user: "no" if user.locked == "false" else user.locked, width=12, from_width=110
+        heading=("USER",),
+        text=lambda user: user.name,
+        draw=lambda user: (sign(_mark(user)), (f" {user.name}", TextRole.PLAIN)),
+        width=16,
+        grows=True,
     ),
-    TableColumn(heading=("MFA",), text=lambda user: user.mfa or "–", role=TextRole.MUTED, width=9, from_width=110),
-    TableColumn(
-        heading=("QUORUM",), text=lambda user: user.quorum or "–", role=TextRole.MUTED, width=12, from_width=94
-    ),
+    TableColumn(heading=("ROLE",), text=lambda user: user.role.partition("(")[0], width=12, grows=True),
+    TableColumn(heading=("MFA",), text=lambda user: user.mfa or "off", width=7, grows=True),
+    TableColumn(heading=("QUORUM",), text=lambda user: user.quorum or "–", width=8, grows=True, from_width=94),
+    TableColumn(heading=("LOCKED",), text=_locked, width=6, grows=True, from_width=94),
     TableColumn(heading=("COVERAGE",), text=lambda user: user.coverage, width=12),
-    TableColumn(heading=("WRONG",), text=_wrong, role=TextRole.BAD, width=12, grows=True, from_width=70),
+    TableColumn(heading=("STATUS",), text=_status, role=TextRole.BAD, width=16, fills=True),
 )
-"""At 80 columns, the column WRONG also shows that a user is locked."""

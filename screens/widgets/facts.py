@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from hsmctl.screens.widgets.detail import fact_lines, heading, BLOCK
+from hsmctl.screens.widgets.glyph import keycap, role, SPACE
+from hsmctl.base.marks import Tone
+import re
+
 from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
@@ -20,9 +25,44 @@ from hsmctl.base.text_format import instant
 Fact = tuple[str, str]
 
 
+_NAMES = 12
+"""Least width of the names in a section, so that the values of all sections line up."""
+
+
+def capital(text: str) -> str:
+    """Begin with a capital letter, unless the first word is a name such as `hsm-a` or `ops_cu`."""
+    return text[:1].upper() + text[1:] if re.match(r"(?!hsmctl)[a-z]+([ ,]|: |$)", text) else text
+
+
+def section(title: str, facts: Iterable[Fact], width: int) -> list[Spans]:
+    """Show facts below a heading, then an empty line; nothing if no fact has a value."""
+    lines = fact_lines(((capital(name).ljust(_NAMES * bool(name)), value) for name, value in facts), width)
+    return [*((heading(title),) if title else ()), *lines, ()] if lines else []
+
+
+def muted_lines(text: str, width: int, margin: int = 1) -> list[Spans]:
+    """Show a remark, wrapped to this width."""
+    return list(wrap_spans(((" " * margin, TextRole.PLAIN), (text, TextRole.MUTED)), width))
+
+
+def finding_lines(mark: Mark, title: str, says: str, width: int, *, fix: str = "", note: str = "") -> list[Spans]:
+    """Show a finding as a block: what is wrong, why it matters, and what `f` does about it."""
+    lines = [*wrap_spans((sign(mark), SPACE, (title, TextRole.STRONG)), width - 1)]
+    lines += wrap_spans((("  ", TextRole.PLAIN), (says, TextRole.PLAIN)), width - 1) if says else ()
+    if fix or note:
+        lines.append((("  ", TextRole.PLAIN), *(keycap("f", fix) if fix else ()), (note, TextRole.MUTED)))
+    edge = (BLOCK, role(mark)) if mark.tone in (Tone.BAD, Tone.WARN) else SPACE
+    return [*((edge, *line) for line in lines), ()]
+
+
+def marked(parts: Iterable[tuple[Mark, str]]) -> Spans:
+    """Show several signs with their words in one line."""
+    return tuple(span for mark, words in parts for span in (SPACE, sign(mark), (f" {words}  ", TextRole.PLAIN)))
+
+
 def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
     """Return AWS's description of a cluster."""
-    yield "id", cluster.cluster_id
+    yield "ID", cluster.cluster_id
     yield "state", f"{cluster.state.upper()} {cluster.message}".strip()
     yield "type", f"{cluster.hsm_type} {cluster.mode}".strip()
     yield "HSMs", f"{len(cluster.active_hsms)} active of {len(cluster.hsms)}"
@@ -39,7 +79,7 @@ def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
 
 def hsm_facts(hsm: Hsm) -> Iterable[Fact]:
     """Return AWS's description of an HSM."""
-    yield "id", hsm.hsm_id
+    yield "ID", hsm.hsm_id
     yield "state", f"{hsm.state.upper()} {hsm.message}".strip()
     yield "type", hsm.hsm_type
     yield "zone", hsm.zone

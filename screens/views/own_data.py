@@ -1,0 +1,73 @@
+"""What a screen reads for itself, in the background: the last result stays until the next one arrives."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.widgets.facts import error_lines
+from hsmctl.screens.widgets.glyph import Spans, sign
+from textual.geometry import Size
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+
+if TYPE_CHECKING:
+    from hsmctl.screens.views.base_screen import BaseScreen
+
+Data = TypeVar("Data")
+
+
+class OwnData(Generic[Data]):
+    """The data with its age, and the screen's banner about it."""
+
+    def __init__(
+        self,
+        screen: BaseScreen,
+        what: str,
+        ask: Callable[[], Awaitable[Data]],
+        *,
+        show: Callable[[Data], object],
+        judge: Callable[[Data, int], Iterable[Spans]],
+        empty: Sequence[Spans] = (),
+    ) -> None:
+        """`show` fills the table, or it shows `empty`; `judge` gives the verdict for a width. `what` follows "read"."""
+        self._screen, self._what, self._ask = screen, what, ask
+        self._show, self._judge, self._empty = show, judge, empty
+        self.value: Data | None = None
+        self.at: datetime | None = None
+        self.error: HsmctlError | None = None
+        """Why the last reading failed."""
+
+    def read(self) -> None:
+        """Begin to read; a reading that is still running is dropped."""
+        self._screen.verdict.draw(self._verdict)
+        self._screen.run_worker(self._read, group="own data", exclusive=True)  # type: ignore[arg-type]
+
+    async def _read(self) -> None:
+        screen = self._screen
+        try:
+            self.value = value = await self._ask()
+        except HsmctlError as error:
+            self.error = error
+            screen.table.set_empty_text(error_lines(error, screen.table.size.width))
+        else:
+            self.at, self.error = screen.session.connection.clock.now(), None
+            screen.table.set_empty_text(self._empty)
+            self._show(value)
+        screen.verdict.update()
+        screen.detail.update()
+        screen.update_header()
+
+    def _verdict(self, room: Size) -> Iterator[Spans]:
+        if self.error:
+            yield from verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read {self._what}", room.width)
+            if self._screen.table.rows.items:
+                yield from note_lines(sign(Mark.UNREADABLE), f"The list may be outdated: {self.error}", room.width)
+        elif self.value is None:
+            yield from verdict_lines(Mark.PENDING, "reading", f"Reading {self._what}", room.width)
+        else:
+            yield from self._judge(self.value, room.width)
