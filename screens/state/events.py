@@ -11,7 +11,6 @@ from typing import Any
 
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.cluster.rules.audit_log import OPCODES
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
@@ -61,7 +60,9 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
         own = [*_checks(connection.history.checks(cluster_id, since), cluster_id)]
         own += _new_keys(connection.journal.records(), cluster_id)
     except HsmctlError as error:
-        return replace(found, looked=(*found.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error)))
+        return replace(
+            found, looked=(*found.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
+        )
     events = (*found.happenings, *(each for each in own if since <= each.at <= until))
     return replace(found, happenings=tuple(sorted(events, key=lambda each: each.at)))
 

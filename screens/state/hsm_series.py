@@ -30,7 +30,7 @@ _METRICS = {
     "unhealthy": UNHEALTHY,
     "temperature": "HsmTemperature",
 }
-_CHECKS = "check failed"
+_CHECKS = "sync failed"
 
 
 class HsmSeries(NamedTuple):

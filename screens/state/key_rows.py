@@ -263,7 +263,9 @@ def _of_report(report: ReportedKey) -> KeySync | None:
 
 def _of_coverage(report: ReportedKey, evidence: ClusterEvidence) -> KeySync:
     if report.coverage != FULL:
-        return KeySync(Mark.UNREADABLE, "sync unknown", f"Its coverage is {report.coverage}", "Reported by cloudhsm-cli")
+        return KeySync(
+            Mark.UNREADABLE, "sync unknown", f"Its coverage is {report.coverage}", "Reported by cloudhsm-cli"
+        )
     if evidence.sees_every_hsm:
         return _everywhere(len(evidence.active), "Reported by cloudhsm-cli")
     says = f"On the HSMs that {evidence.host} is connected to, which may not be all"

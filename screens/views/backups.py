@@ -1,24 +1,28 @@
-"""A cluster's backups: when each was made, when it expires, and where a copy came from."""
+"""A cluster's backups: when each was made, when it expires, its copies in other regions, and its restore tests."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from functools import partial
 from typing import ClassVar
 
+from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
+from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_problems import finding_mark
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import FILTER
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import Description
+from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.problem_panel import sentence
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.facts import error_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.detail import heading
+from hsmctl.screens.widgets.facts import marked, muted_lines, section
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
@@ -28,6 +32,10 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant
+from hsmctl.connection import Connection
+from hsmctl.posture.rules.backup_rules import OLDEST_COPY
+from hsmctl.posture.rules.facts import BackupCopies
+from hsmctl.recovery.rules.proof import PROOF_AGE
 from hsmctl.status.rules.finding import StatusTopic
 
 COPY = form_command("copy_backup", "copy a backup to another region", "backup", "copy")._replace(
@@ -36,8 +44,12 @@ COPY = form_command("copy_backup", "copy a backup to another region", "backup", 
 DELETE = form_command("delete_backup", "delete a backup; it can be restored for 7 days", "backup", "delete")._replace(
     key="ctrl+d", label="delete"
 )
+DRILL = form_command("drill", "restore a backup into a temporary cluster and compare it", "backup", "drill")._replace(
+    key="T", label="test restore"
+)
 FORMS = (
     COPY,
+    DRILL,
     DELETE,
     form_command("restore_backup", "restore a deleted backup", "backup", "restore"),
     form_command("retain_backup", "keep a backup forever, whatever the cluster's retention is", "backup", "retain"),
@@ -51,12 +63,15 @@ class BackupsScreen(ClusterBaseScreen):
     """The backups of one cluster, newest first."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (COPY, DELETE, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (COPY, DRILL, DELETE, FILTER)
     details_beside = True
+    own: OwnData[Sequence[Backup]]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        reading = ((sign(Mark.PENDING), (" reading the backups", TextRole.MUTED)),)
-        self.backups: Table[Backup] = Table(self._columns(), lambda it: it.backup_id, id="backups", empty=reading)
+        self._copies: BackupCopies | None = None
+        self._drills: Sequence[PastDrill] = ()
+        self.backups: Table[Backup] = Table(self._columns(), lambda it: it.backup_id, id="backups")
+        self.own = OwnData(self, "the backups", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
         super().__init__(session, cluster, self.backups)
 
     @property
@@ -64,31 +79,29 @@ class BackupsScreen(ClusterBaseScreen):
         """The id of the selected backup."""
         return self.backups.current.backup_id if self.backups.current else None
 
-    def on_mount(self) -> None:
-        """Read the backups."""
-        super().on_mount()
-        self.reload()
-
-    def show(self) -> None:
-        """Show the verdict."""
-        self.verdict.draw(self._verdict)
-
-    def reload(self) -> None:
-        """Read the backups again."""
-        self._read()
-
     def action_refresh(self) -> None:
-        """Ask AWS again."""
+        """Read the backups again, and the status that judges them."""
         super().action_refresh()
-        self.reload()
+        self.hsmctl_app.look(afresh=True)
 
-    @work(group="backups", exclusive=True)
-    async def _read(self) -> None:
+    async def _ask(self) -> Sequence[Backup]:
+        drills = await call(lambda: past_drills(self.session.connection.journal.records()))
+        self._drills = [each for each in drills if each.cluster_id == self.cluster.cluster_id]
+        return await self.session.backups(self.cluster)
+
+    def _listed(self, backups: Sequence[Backup]) -> None:
+        self.backups.show(backups)
+        self._read_copies()
+
+    @work(group="copies", exclusive=True)
+    async def _read_copies(self) -> None:
         try:
-            self.backups.show(await self.session.backups(self.cluster))
-            self.backups.set_empty_text(_NONE)
+            self._copies = await call(partial(_copies_elsewhere, self.session.connection), seconds=60.0)
         except HsmctlError as error:
-            self.backups.set_empty_text(error_lines(error, self.backups.size.width))
+            self._copies = BackupCopies(copies=(), unread={"the other regions": str(error)})
+        self.backups.redraw()
+        self.verdict.update()
+        self.detail.update()
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the backups for completion, too."""
@@ -101,21 +114,49 @@ class BackupsScreen(ClusterBaseScreen):
         selected = {"backup": (self.selected_id,)} if self.selected_id and form.field("backup") else {}
         return {**self.cluster_values(form), **selected}
 
-    def describe(self, width: int) -> Description | None:
-        """The facts of the selected backup."""
-        return (self.selected_id, self._detail(Size(width, 0))) if self.selected_id else None
+    def _verdict(self, _: Sequence[Backup], width: int) -> list[Spans]:
+        return [*self._newest(width), marked((self._newest_copy(), self._last_drill()))]
 
-    def _verdict(self, room: Size) -> list[Spans]:
+    def _newest_copy(self) -> tuple[Mark, str]:
+        if self._copies is None:
+            return Mark.PENDING, "Looking for copies"
+        own = (each for each in self._copies.copies if each.source_cluster == self.cluster.cluster_id)
+        ready = [(each.created, _region(each)) for each in own if each.state is BackupState.READY and each.created]
+        if ready:
+            (created, region), now = max(ready), self.session.connection.clock.now()
+            mark = Mark.REPORTED if now - created <= OLDEST_COPY else Mark.ATTENTION
+            return mark, f"Copy in {region}, {age(now, created)} old"
+        if self._copies.unread:
+            return Mark.UNREADABLE, f"Copies unknown in {listed(list(self._copies.unread), 1)}"
+        return Mark.ATTENTION, "No copy in another region"
+
+    def _last_drill(self) -> tuple[Mark, str]:
+        now, failed = self.session.connection.clock.now(), unresolved_failure(self.cluster.cluster_id, self._drills)
+        if failed:
+            return Mark.BAD, f"Restore test failed {age(now, failed.at)} ago"
+        if passed := next((each for each in self._drills if each.passed), None):
+            mark = Mark.REPORTED if now - passed.at <= PROOF_AGE else Mark.ATTENTION
+            return mark, f"Restore test passed {age(now, passed.at)} ago"
+        return Mark.UNPROVEN, "No restore test in the journal"
+
+    def _copies_of(self, backup: Backup) -> list[Backup]:
+        return [each for each in self._copies.copies if each.source_backup == backup.backup_id] if self._copies else []
+
+    def _drills_of(self, backup: Backup) -> list[PastDrill]:
+        names = {backup.backup_id, *(each.backup_id for each in self._copies_of(backup))}
+        return [each for each in self._drills if each.backup_id in names]
+
+    def _newest(self, width: int) -> list[Spans]:
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         finding = status.on(StatusTopic.BACKUP) if status else None
-        kept = f"kept for {self.cluster.backup_retention_days} days" if self.cluster.backup_retention_days else ""
+        kept = f"Kept for {self.cluster.backup_retention_days} days" if self.cluster.backup_retention_days else ""
         if problem := self.problem:
-            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.text), room.width, kept)
+            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.text), width, kept)
         if finding:
-            return verdict_lines(finding_mark(finding), "current", sentence(finding.says), room.width, kept)
+            return verdict_lines(finding_mark(finding), "current", sentence(finding.says), width, kept)
         if status:
-            return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", room.width, kept)
-        return verdict_lines(Mark.PENDING, "checking", "Reading the backups", room.width)
+            return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", width, kept)
+        return verdict_lines(Mark.PENDING, "checking", "Reading the backups", width)
 
     def _expires(self, backup: Backup) -> str:
         days = self.cluster.backup_retention_days
@@ -127,20 +168,41 @@ class BackupsScreen(ClusterBaseScreen):
         if backup is None:
             return []
         facts = (
-            ("State", backup.state.upper()),
+            ("State", backup.state.replace("_", " ")),
             ("Created", instant(backup.created)),
-            ("Restorable until" if backup.deleted else "Expires", self._expires(backup)),
+            ("Gone after" if backup.deleted else "Expires", self._expires(backup)),
             ("HSM type", f"{backup.hsm_type} {backup.mode}".strip()),
             ("Copied from", f"{backup.source_backup} {backup.source_region}".strip()),
             ("Copied", instant(backup.copied) if backup.copied else ""),
             ("Tags", ", ".join(f"{name}={value}" for name, value in sorted(backup.tags.items()))),
-            ("ARN", backup.arn),
         )
-        return fact_lines(facts, room.width)
+        width, unread = room.width, self._copies.unread if self._copies else {}
+        copies = [
+            (_region(each), f"{each.backup_id} {each.state.replace('_', ' ')}") for each in self._copies_of(backup)
+        ]
+        copies += [("Not read", listed(list(unread), 3))] if unread else []
+        drills = [(f"{each.at:%Y-%m-%d}", f"{_result(each)}: {each.says}") for each in self._drills_of(backup)]
+        no_copy = [(SPACE, *keycap("+", "None yet; copy it"))] if self._copies else muted_lines("Reading", width)
+        return [
+            *section("Backup", facts, width),
+            *(section("Copies in other regions", copies, width) or [heading("Copies in other regions"), *no_copy, ()]),
+            *(
+                section("Restore tests", drills, width)
+                or [heading("Restore tests"), (SPACE, *keycap("T", "None yet; test it")), ()]
+            ),
+            *([heading("ARN"), *muted_lines(backup.arn, width)] if backup.arn else ()),
+        ]
 
     def _columns(self) -> tuple[TableColumn[Backup], ...]:
         def named(backup: Backup) -> Spans:
-            return sign(_MARKS.get(backup.state, Mark.ATTENTION)), (f" {backup.backup_id}", TextRole.PLAIN)
+            mark = Mark.BAD if tested(backup) == "failed" else _MARKS.get(backup.state, Mark.ATTENTION)
+            return sign(mark), (f" {backup.backup_id}", TextRole.PLAIN)
+
+        def tested(backup: Backup) -> str:
+            return next(map(_result, self._drills_of(backup)), "")
+
+        def copied(backup: Backup) -> str:
+            return " ".join(map(_region, self._copies_of(backup)))
 
         def old(backup: Backup) -> str:
             return age(self.session.connection.clock.now(), backup.created)
@@ -150,8 +212,25 @@ class BackupsScreen(ClusterBaseScreen):
 
         return (
             TableColumn(heading=("BACKUP",), text=lambda backup: backup.backup_id, draw=named, width=20),
-            TableColumn(heading=("CREATED",), text=lambda backup: f"{made(backup):%Y-%m-%d %H:%M}", width=16),
-            TableColumn(heading=("AGE",), text=old, sort_key=made, role=TextRole.MUTED, width=6, align_right=True),
+            TableColumn(heading=("CREATED",), text=lambda it: f"{made(it):%Y-%m-%d %H:%M}", width=16, from_width=100),
+            TableColumn(heading=("AGE",), text=old, sort_key=made, width=6, align_right=True),
             TableColumn(heading=("STATE",), text=lambda it: it.state.replace("_", " "), width=5, grows=True),
             TableColumn(heading=("EXPIRES",), text=self._expires, role=TextRole.MUTED, width=10),
+            TableColumn(heading=("COPIES",), text=copied, width=9, grows=True),
+            TableColumn(heading=("TEST",), text=tested, width=6),
         )
+
+
+def _copies_elsewhere(connection: Connection) -> BackupCopies:
+    from hsmctl.posture.posture import PostureChecks
+
+    return connection.use(PostureChecks).copies_elsewhere()
+
+
+def _region(backup: Backup) -> str:
+    """Return the region in a backup's ARN."""
+    return next(iter(backup.arn.split(":")[3:4]), "another region")
+
+
+def _result(drill: PastDrill) -> str:
+    return "passed" if drill.passed else "failed"

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar
 
-from hsmctl.screens.state.cluster_problems import hsm_mark, hsm_problem, problems_of, worst_hsms_first
+from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization
 from hsmctl.screens.state.command_list import (
@@ -13,6 +14,7 @@ from hsmctl.screens.state.command_list import (
     CHECK,
     DESCRIBE,
     FILTER,
+    FIX,
     HOLD,
     OPEN,
     RELEASE,
@@ -20,24 +22,34 @@ from hsmctl.screens.state.command_list import (
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import state_word, zone_names
 from hsmctl.screens.views.base_screen import Description
-from hsmctl.screens.views.check_verdict import key_count
 from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.hsm_details import hsm_description
+from hsmctl.screens.views.hsm_details import count_text, hsm_description
+from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.problem_panel import sentence
+from hsmctl.screens.views.zone_cards import HsmFigures, figures_by_zone
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, heading
-from hsmctl.screens.widgets.facts import cluster_facts, cluster_title
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.detail import Detail, heading
+from hsmctl.screens.widgets.facts import (
+    cluster_facts,
+    cluster_title,
+    section,
+)
+from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
+from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.token.rules.hsm_limits import SESSIONS
 
 _NO_HSM = (
     (("This cluster has no HSM.", TextRole.STRONG),),
@@ -71,6 +83,9 @@ class ClusterScreen(ClusterBaseScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, ADD, REPLACE, REMOVE, FILTER)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
+        self._figures: dict[str, HsmFigures] = {}
+        self._facts = Detail()
+        self._busiest = MeasurePanel(f"Sessions on the busiest HSM (limit {SESSIONS:,})", id="busiest")
         self.hsms: Table[Hsm] = Table(self._columns(), lambda hsm: hsm.hsm_id, id="hsms", empty=_NO_HSM)
         super().__init__(session, cluster, self.hsms)
 
@@ -82,19 +97,44 @@ class ClusterScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
-        return (CEREMONY, ADD, DESCRIBE) if needs_initialization(self) else self.main_commands
+        return (
+            (CEREMONY, ADD, DESCRIBE)
+            if needs_initialization(self)
+            else (*((FIX,) if self.problem else ()), *self.main_commands)
+        )
+
+    @property
+    def problem(self) -> Problem | None:
+        """The worst problem of the selected HSM, or else of the cluster."""
+        return next((each for each in self._problems() if self.selected_id in each.hsms), super().problem)
+
+    def body(self) -> ComposeResult:
+        """The verdict, the HSMs, the selected one beside the cluster, and the load."""
+        self.list_panel.entitle("HSMs")
+        yield from (self.verdict, self.list_panel)
+        yield Area(self.detail_panel, Panel("Cluster", self._facts, id="cluster"), id="below")
+        yield self._busiest
 
     def show(self) -> None:
         """Show the current data."""
-        self.hsms.show(worst_hsms_first(self.cluster, self.fleet))
+        cluster, status = self.cluster, self.fleet.statuses.get(self.cluster.cluster_id)
+        self._figures = {each.hsm_id: each for zone in figures_by_zone(cluster, self.fleet).values() for each in zone}
+        facts = status.facts if status else None
+        if facts and isinstance(facts.sessions, Failed):
+            self._busiest.show_words(Mark.UNREADABLE, str(facts.sessions.error))
+        elif facts:
+            sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
+            samples = sorted((one for each in sessions.values() for one in each), key=lambda it: (it.at, it.value))
+            self._busiest.show(samples, samples[0].at if samples else facts.at, facts.at)
+        self.hsms.show(worst_hsms_first(cluster, self.fleet))
         self.verdict.draw(self._verdict)
+        self._facts.draw(self._cluster_lines)
         self.detail.update()
 
     def describe(self, width: int) -> Description | None:
-        """What is wrong with the selected HSM, and its facts; without an HSM, those of the cluster."""
-        if hsm := self.hsms.current:
-            return hsm.hsm_id, hsm_description(self.cluster, hsm, self.fleet, width)
-        return cluster_title(self.cluster), fact_lines(cluster_facts(self.cluster), width)
+        """What is wrong with the selected HSM, its facts, and those of the cluster."""
+        title = self.hsms.current.hsm_id if self.hsms.current else cluster_title(self.cluster)
+        return title, [*self._detail(Size(width, 0)), heading("Cluster"), *self._cluster_lines(Size(width, 0))]
 
     def action_open(self) -> None:
         """Open the selected HSM."""
@@ -108,45 +148,65 @@ class ClusterScreen(ClusterBaseScreen):
         cluster = self.cluster
         mark, count = next(area_marks(cluster, self.fleet))
         worst = next((each for each in problems_of(cluster, self.fleet) if each.noun in ("hsm", "cluster")), None)
+        troubled = [each.mark for each in self._figures.values() if rank(each.mark) < rank(Mark.PENDING)]
         if worst:
             return verdict_lines(worst.mark, problem_word(worst), sentence(worst.text), room.width)
+        if troubled:
+            says = f"{count}, {len(troubled)} with problems"
+            return verdict_lines(min(troubled, key=rank), "problems", says, room.width)
         if mark is None or not cluster.hsms:
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
         zones = counted(len({hsm.zone for hsm in cluster.hsms}), "AZ")
         return verdict_lines(mark, "checking" if mark is Mark.PENDING else "active", f"{count} in {zones}", room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Changes in progress, the selected HSM, and the cluster with its certificates."""
+        """Changes in progress, and the selected HSM."""
         cluster, hsm = self.cluster, self.hsms.current
         lines = list(change_lines(self.session.fleet.runs, cluster))
-        lines += [*hsm_description(cluster, hsm, self.fleet, room.width), ()] if hsm else []
-        lines += [heading("Cluster"), *fact_lines(cluster_facts(cluster), room.width)]
-        return [*lines, (), *certificate_lines(cluster)]
+        return [*lines, *(hsm_description(cluster, hsm, self.fleet, room.width) if hsm else ())]
+
+    def _cluster_lines(self, room: Size) -> list[Spans]:
+        facts = [fact for fact in cluster_facts(self.cluster) if fact[0] not in ("HSMs", "region", "certificates")]
+        return [*section("", facts, room.width), *certificate_lines(self.cluster)]
 
     def _columns(self) -> tuple[TableColumn[Hsm], ...]:
         """The columns. They read the current data each time they are drawn."""
 
-        def mark(hsm: Hsm) -> Spans:
-            return sign(hsm_mark(hsm, self.cluster, self.fleet)), (f" {hsm.hsm_id}", TextRole.STRONG)
+        def name(hsm: Hsm) -> Spans:
+            return sign(self._figures[hsm.hsm_id].mark), (f" {hsm.hsm_id}", TextRole.PLAIN)
 
         def zone(hsm: Hsm) -> str:
-            names = zone_names(self.cluster.subnets or (hsm.zone,))
-            return names.get(hsm.zone, hsm.zone)
+            return zone_names(self.cluster.subnets or (hsm.zone,)).get(hsm.zone, hsm.zone)
 
-        def keys(hsm: Hsm) -> str:
-            return key_count(self.session.fleet.check(self.cluster), hsm.hsm_id)
+        def count(title: str, of: Callable[[HsmFigures], float | None], from_width: int = 0) -> TableColumn[Hsm]:
+            def text(hsm: Hsm) -> str:
+                return count_text(of(self._figures[hsm.hsm_id]))
+
+            width = max(6, len(title))
+            return TableColumn(heading=(title,), text=text, width=width, align_right=True, from_width=from_width)
+
+        def keys(figures: HsmFigures) -> int | None:
+            """The count of a check that read the HSM is newer than CloudWatch's."""
+            reading = self.fleet.check(self.cluster).reading(figures.hsm_id)
+            listed = reading.outcome.value if reading and isinstance(reading.outcome, Ok) else None
+            return listed.total or len(listed.keys) if listed else figures.keys
 
         def why(hsm: Hsm) -> str:
-            return hsm_problem(self.cluster, hsm.hsm_id, self.session.fleet)
+            return hsm_problem(self.cluster, hsm.hsm_id, self.fleet)
+
+        def drawn_why(hsm: Hsm) -> Spans:
+            return ((why(hsm), role(self._figures[hsm.hsm_id].mark)),)
 
         return (
-            TableColumn(heading=("HSM",), text=lambda hsm: hsm.hsm_id, draw=mark, width=17, grows=True),
+            TableColumn(heading=("HSM",), text=lambda hsm: hsm.hsm_id, draw=name, width=17, grows=True),
             TableColumn(heading=("ZONE",), text=zone, width=4, grows=True),
             TableColumn(heading=("STATE",), text=lambda hsm: state_word(hsm.state), width=6, grows=True),
             TableColumn(heading=("ADDRESS",), text=lambda hsm: hsm.address or "–", width=11, grows=True, from_width=90),
-            TableColumn(heading=("KEYS",), text=keys, width=4, align_right=True, grows=True),
-            TableColumn(heading=("WHY",), text=why, width=8, grows=True),
             TableColumn(
-                heading=("INTERFACE",), text=lambda hsm: hsm.eni_id, role=TextRole.MUTED, width=21, from_width=120
+                heading=("INTERFACE",), text=lambda hsm: hsm.eni_id, role=TextRole.MUTED, width=21, from_width=150
             ),
+            count("KEYS", keys),
+            count("USERS", lambda each: each.users, 100),
+            count("SESSIONS", lambda each: each.sessions[-1] if each.sessions else None),
+            TableColumn(heading=("PROBLEM",), text=why, draw=drawn_why, width=8, fills=True),
         )

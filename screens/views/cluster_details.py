@@ -21,9 +21,9 @@ def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
     if held.hsm or held.aws_hardware or held.manufacturer_hardware:
         yield from _chain("AWS", ("HSM", held.hsm), ("AWS hardware", held.aws_hardware), "AWS root")
         made = ("manufacturer hardware", held.manufacturer_hardware)
-        yield from _chain("vendor", ("HSM", held.hsm), made, "manufacturer root")
+        yield from _chain("Vendor", ("HSM", held.hsm), made, "manufacturer root")
     request = ("signing request", held.csr) if held.csr and not held.cluster else ("cluster", held.cluster)
-    yield from _chain("yours", request, "customer CA")
+    yield from _chain("Yours", request, "customer CA")
 
 
 def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Spans]:

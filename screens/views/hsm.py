@@ -9,21 +9,35 @@ from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of_hsm
+from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CHECK, DESCRIBE, HSM, NET, REMOVE, REPLACE, SESSIONS, SINCE
+from hsmctl.screens.state.command_list import (
+    CHECK,
+    FIX,
+    HSM,
+    REMOVE,
+    REPLACE,
+    SESSIONS,
+    SINCE,
+)
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
+from hsmctl.screens.state.short_names import state_word
 from hsmctl.screens.views.base_screen import Description, Location
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.hsm_details import client_lines, history_plots, hsm_description
+from hsmctl.screens.views.hsm_details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
+from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
-from hsmctl.screens.widgets.detail import Detail, fact_lines, note_lines
-from hsmctl.screens.widgets.facts import hsm_facts, problem_lines
+from hsmctl.screens.views.zone_cards import HsmFigures, figures_by_zone
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.detail import Detail, note_lines
+from hsmctl.screens.widgets.facts import capital, hsm_facts, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-from hsmctl.screens.widgets.panel import Panel, Split
+from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
 from textual import work
@@ -32,8 +46,8 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, lasting
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import counted
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.connection import Connection
@@ -77,14 +91,11 @@ LONGEST = timedelta(days=15)
 """CloudWatch keeps values of one minute for this time."""
 TAIL_SECONDS = 5.0
 _OWN = (CHECK, SINCE, SESSIONS, REMOVE, REPLACE)
-_ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} reading the audit log", TextRole.ACCENT),),)
+_ASKING: tuple[Spans, ...] = ((sign(Mark.PENDING), (" Reading the audit log", TextRole.MUTED)),)
 _NONE: tuple[Spans, ...] = (
     (("No audit log entry in this period. e shows logins, :since 24h goes further back.", TextRole.MUTED),),
 )
-_COLUMNS = (
-    EVENT_COLUMNS[0]._replace(heading=("AUDIT LOG",)),
-    *(column for column in EVENT_COLUMNS if column.name in ("WHO", "WHAT")),
-)
+_COLUMNS = tuple(column for column in EVENT_COLUMNS if column.name in ("TIME", "WHAT", "WHO"))
 
 
 class HsmScreen(ClusterBaseScreen):
@@ -92,14 +103,15 @@ class HsmScreen(ClusterBaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, CHECK, NET, SESSIONS)
 
     def __init__(self, session: ContextSession, cluster: Cluster, hsm_id: str) -> None:
         self._hsm_id, self._span, self._sessions = hsm_id, USUAL_SPAN, False
         self._history: HsmHistory | HsmctlError | None = None
         self._paths: Reachability | HsmctlError | None = None
         self._tail = AuditTail()
-        self.plots = Detail()
+        self._plots = {name: MeasurePanel(name.capitalize(), id=name) for name in ("keys", "sessions")}
+        self._peers = Detail()
+        self._figures: Sequence[HsmFigures] = ()
         self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_ASKING)
         super().__init__(session, cluster, self.entries)
 
@@ -128,11 +140,21 @@ class HsmScreen(ClusterBaseScreen):
         """When the metrics were read."""
         return self._history.until if isinstance(self._history, HsmHistory) else None
 
+    @property
+    def problem(self) -> Problem | None:
+        """The HSM's worst problem."""
+        return next((each for each in self._problems() if self._hsm_id in each.hsms), None)
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        return *((FIX,) if self.problem else ()), CHECK, REPLACE, REMOVE, SESSIONS, SINCE
+
     def body(self) -> ComposeResult:
-        """Problems, plots, and the audit log beside or above the network."""
+        """The verdict, keys and sessions beside those of the peers, and the audit log beside the details."""
         yield self.verdict
-        yield Panel("Metrics", self.plots, note="CloudWatch", id="plots")
-        self.list_panel.entitle("Audit log")
+        yield Area(*self._plots.values(), Panel("Peers", self._peers, id="peers"), id="plots", classes="row")
+        self.list_panel.entitle("Audit log (UTC)")
         yield Split(self.list_panel, self.detail_panel, classes="-beside")
 
     def on_mount(self) -> None:
@@ -144,7 +166,9 @@ class HsmScreen(ClusterBaseScreen):
     def show(self) -> None:
         """Show the current data."""
         self.verdict.draw(self._verdict)
-        self.plots.draw(self._plots)
+        self._figures = [each for zone in figures_by_zone(self.cluster, self.fleet).values() for each in zone]
+        self._peers.draw(partial(peer_lines, self._figures, self._hsm_id))
+        self._show_plots()
         self.detail.draw(self._detail)
 
     def reload(self) -> None:
@@ -221,7 +245,7 @@ class HsmScreen(ClusterBaseScreen):
         try:
             self._tail = await call(read)
         except HsmctlError as error:
-            self._tail = self._tail._replace(gap=f"the audit log is UNKNOWN: {error}")
+            self._tail = self._tail._replace(gap=f"could not read the audit log: {error}")
         self._fill()
 
     def _fill(self) -> None:
@@ -233,25 +257,43 @@ class HsmScreen(ClusterBaseScreen):
     def _verdict(self, room: Size) -> list[Spans]:
         hsm, cluster = self.hsm, self.cluster
         if hsm is None:
-            return note_lines(
-                sign(Mark.ATTENTION), f"{self._hsm_id} is no longer in the cluster; t shows why", room.width
-            )
-        state = f"{hsm.hsm_id} is {hsm.state.upper()} in {hsm.zone} · plots of the last {lasting(self._span)}"
-        lines = problem_lines(problems_of_hsm(cluster, hsm.hsm_id, self.fleet), room.width)
-        lines += note_lines(sign(hsm_mark(hsm, cluster, self.fleet)), state, room.width)
-        return lines + (note_lines(sign(Mark.UNREADABLE), self._tail.gap, room.width) if self._tail.gap else [])
-
-    def _plots(self, room: Size) -> list[Spans]:
-        return (
-            history_plots(self._history, room)
-            if self._history
-            else note_lines(sign(Mark.PENDING), "reading CloudWatch")
+            says = f"{self._hsm_id} is no longer in the cluster. Press 8 to see why."
+            return verdict_lines(Mark.ATTENTION, "deleted", says, room.width)
+        mark, found = hsm_mark(hsm, cluster, self.fleet), problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
+        if found:
+            verdict = found[0].mark, problem_word(found[0]), f"{counted(len(found), 'problem')} on this HSM"
+        elif mark.tone is Tone.GOOD:
+            verdict = mark, "active", "No problems found on this HSM"
+        else:
+            verdict = mark, state_word(hsm.state), "Its health is not known yet"
+        lines = verdict_lines(*verdict, room.width, f"{hsm.zone} · {hsm.hsm_type or cluster.hsm_type}")
+        return lines + (
+            note_lines(sign(Mark.UNREADABLE), capital(self._tail.gap), room.width) if self._tail.gap else []
         )
+
+    def _show_plots(self) -> None:
+        history = self._history
+        most = max((each.keys for each in self._figures if each.keys and each.hsm_id != self._hsm_id), default=0)
+        for name, plot in self._plots.items():
+            if isinstance(history, HsmctlError):
+                plot.show_words(Mark.UNREADABLE, str(history))
+            elif history:
+                series = next(each for each in history.series if each.name == name)
+                behind = name == "keys" and series.samples and series.samples[-1].value < most
+                if series.error:
+                    plot.show_words(Mark.UNREADABLE, str(series.error))
+                else:
+                    plot.show(series.samples, history.since, history.until, f", peers {most:,}" if behind else "")
 
     def _detail(self, room: Size) -> list[Spans]:
         if self.hsm is None:
             return []
-        facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("id", "state", "type")]
+        facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("ID", "state", "type", "zone")]
         facts += [("VPC", self.cluster.vpc_id), ("security group", self.cluster.security_group)]
-        clients = client_lines(self._paths, self._hsm_id, room.width)
-        return [*clients, ((" NETWORK", TextRole.STRONG),), *fact_lines(facts, room.width)]
+        return [
+            *hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width),
+            *(health_lines(self._history, room.width) if isinstance(self._history, HsmHistory) else ()),
+            *client_lines(self._paths, self._hsm_id, room.width),
+            (),
+            *section("Network", facts, room.width),
+        ]

@@ -1,18 +1,20 @@
-"""Draw one HSM: what is wrong with it, its plots, and the clients that reach it."""
+"""Draw one HSM: what is wrong with it, its health, its peers, and the clients that reach it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from datetime import datetime
+from collections.abc import Iterator, Sequence
 
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.reachability import Reachability
-from hsmctl.screens.widgets.detail import fact_lines, in_columns, note_lines
-from hsmctl.screens.widgets.facts import hsm_facts, problem_lines
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, sign
-from hsmctl.screens.widgets.plot import bar_lines, over_time, plot_lines
+from hsmctl.screens.views.fix import fix_of
+from hsmctl.screens.views.zone_cards import HsmFigures
+from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.detail import heading, note_lines
+from hsmctl.screens.widgets.facts import capital, finding_lines, hsm_facts, section
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, sign
+from hsmctl.screens.widgets.plot import bar_line, over_time
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -20,66 +22,74 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 
-_IN_A_ROW = 3
-_NAME, _VALUE = 15, 20
+_NAME, _VALUE = 15, 7
 """Widths of the texts beside a plot of one line."""
+
+
+def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -> Iterator[Spans]:
+    """Show what is wrong with an HSM; `f` fixes the first problem."""
+    for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
+        fix = None if index else fix_of(problem)
+        effect = problem.details.effect if problem.details else ""
+        says = effect or f"Next: {problem.next_step}"
+        yield from finding_lines(problem.mark, capital(problem.text), says, width, fix=fix.title if fix else "")
 
 
 def hsm_description(cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int) -> list[Spans]:
     """Show what is wrong with an HSM and what to do, then AWS's description."""
-    wrong = problem_lines(problems_of_hsm(cluster, hsm.hsm_id, fleet), width)
-    return [*wrong, *([()] if wrong else []), *fact_lines(hsm_facts(hsm), width)]
+    return [*hsm_findings(cluster, hsm.hsm_id, fleet, width), *section("", hsm_facts(hsm), width)]
 
 
-def history_plots(history: HsmHistory | HsmctlError, room: Size) -> list[Spans]:
-    """Draw the measures side by side, or a line for each if there is little room."""
-    if isinstance(history, HsmctlError):
-        return note_lines(sign(Mark.UNREADABLE), f"the metrics are UNKNOWN: {history}", room.width)
-    if room.width < 100 or room.height < 12:
-        return [_line(series, history, room.width) for series in history.series]
-    size = Size(room.width // _IN_A_ROW, (room.height - 1) // 2)
-    plots = [_plot(series, history, size) for series in history.series]
-    return [*in_columns(plots[:_IN_A_ROW], size.width), (), *in_columns(plots[_IN_A_ROW:], size.width)]
+def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
+    """Show a line for each measure that has no plot of its own."""
+    yield heading("Health", f"last {age(history.until, history.since)}")
+    for series in (each for each in history.series if each.name not in ("keys", "sessions")):
+        name = f" {series.name.capitalize()}".ljust(_NAME), TextRole.MUTED
+        if series.error:
+            yield name, sign(Mark.UNREADABLE), (f" {series.error}", TextRole.PLAIN)
+        elif not series.samples:
+            yield name, (series.absent, TextRole.MUTED)
+        else:
+            bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME - _VALUE))
+            yield name, _latest(series), *bar_line(bars, alarm=series.alarm)
+    yield ()
 
 
-def _line(series: HsmSeries, history: HsmHistory, width: int) -> Spans:
-    name = f" {series.name}".ljust(_NAME), TextRole.MUTED
-    if not series.samples:
-        mark, why = _absence(series)
-        return name, mark, (f" {why}", TextRole.MUTED)
-    bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME - _VALUE - 1))
-    return name, *bar_lines(bars, 1, alarm=series.alarm)[0], *_latest(series, history.until)
+def _latest(series: HsmSeries) -> Span:
+    last, unit = series.samples[-1].value, " °C" if series.name == "temperature" else ""
+    value = ("yes" if last else "no") if series.alarm else f"{last:,.0f}{unit}"
+    return value.ljust(_VALUE), TextRole.BAD if series.alarm and last else TextRole.PLAIN
 
 
-def _plot(series: HsmSeries, history: HsmHistory, room: Size) -> list[Spans]:
-    name = f" {series.name.upper()}", TextRole.STRONG
-    if not series.samples:
-        return [(name,), *note_lines(*_absence(series), room.width)][: room.height]
-    plot = plot_lines(series.samples, history.since, history.until, room - (0, 1), alarm=series.alarm)
-    return [(name, *_latest(series, history.until)), *plot]
+def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[Spans]:
+    """Show the keys and sessions of this HSM, then of the others, worst first."""
+
+    def figures(keys: str, sessions: str, its: TextRole) -> Spans:
+        return (f"{keys:>6}", its), (f"{sessions:>10}", TextRole.MUTED if its is TextRole.MUTED else TextRole.PLAIN)
+
+    yield apart((SPACE,), figures("Keys", "Sessions", TextRole.MUTED), room.width)
+    ordered = sorted(hsms, key=lambda each: (each.hsm_id != hsm_id, rank(each.mark)))
+    shown = ordered if len(ordered) < room.height else ordered[: max(1, room.height - 2)]
+    for each in shown:
+        name = SPACE, sign(each.mark), (f" {each.hsm_id}", TextRole.STRONG if each.hsm_id == hsm_id else TextRole.MUTED)
+        keys, sessions = count_text(each.keys), count_text(each.sessions[-1] if each.sessions else None)
+        yield apart(name, figures(keys, sessions, TextRole.BAD if each.behind else TextRole.PLAIN), room.width)
+    if len(shown) < len(ordered):
+        yield ((f"   and {len(ordered) - len(shown)} more; 2 lists all", TextRole.MUTED),)
 
 
-def _absence(series: HsmSeries) -> tuple[Span, str]:
-    return (
-        (sign(Mark.UNREADABLE), f"UNKNOWN: {series.error}") if series.error else (("–", TextRole.MUTED), series.absent)
-    )
-
-
-def _latest(series: HsmSeries, now: datetime) -> Spans:
-    """The newest value and its age."""
-    last, unit = series.samples[-1], " °C" if series.name == "temperature" else ""
-    value = ("yes" if last.value else "no") if series.alarm else f"{last.value:,.0f}{unit}"
-    its = TextRole.BAD if series.alarm and last.value else TextRole.PLAIN
-    return (f" {value:>6}", its), (f" · {age(now, last.at)} ago", TextRole.MUTED)
+def count_text(number: float | None) -> str:
+    """Show a count; one that is not known is never 0."""
+    return "?" if number is None else f"{number:,.0f}"
 
 
 def client_lines(known: Reachability | HsmctlError | None, hsm_id: str, width: int) -> Iterator[Spans]:
     """Show whether each client reaches the HSM, worst first."""
-    yield (" CLIENTS", TextRole.STRONG), ("   by configuration; :probe tests", TextRole.MUTED)
+    yield heading("Clients", "by configuration; :probe tests")
     if known is None:
-        yield from note_lines(sign(Mark.PENDING), "reading the network")
+        yield from note_lines(sign(Mark.PENDING), "Reading the network")
     elif isinstance(known, HsmctlError):
-        yield from note_lines(sign(Mark.UNREADABLE), f"UNKNOWN: {known}", width)
+        yield from note_lines(sign(Mark.UNREADABLE), f"Could not read the network: {known}", width)
     else:
         pairs = sorted((pair for pair in known.pairs if pair.hsm == hsm_id), key=lambda pair: rank(known.mark(pair)))
         for pair in pairs:
@@ -87,4 +97,4 @@ def client_lines(known: Reachability | HsmctlError | None, hsm_id: str, width: i
             says = f"{known.client_name(pair)}  tcp/{pair.port} IPv{pair.family}  {pair.verdict}{why}"
             yield from note_lines(sign(known.mark(pair)), says, width)
         if not pairs:
-            yield from note_lines(sign(Mark.UNPROVEN), "no path is known; n shows the network", width)
+            yield from note_lines(sign(Mark.UNPROVEN), "No path is known; 5 shows the network", width)

@@ -2,40 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from datetime import datetime
+from collections.abc import Sequence
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import COPY, DESCRIBE, HELP, LINE, REFRESH
+from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.detail import heading, note_lines
+from hsmctl.screens.widgets.facts import capital, finding_lines, section
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.base.errors import HsmctlError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
 from hsmctl.integration.checks import IntegrationChecks
 from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 
 _SECONDS = 90.0
 _ORDER = list(FindingLevel)
-_ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} checking the client hosts", TextRole.ACCENT),),)
 _NONE: tuple[Spans, ...] = (
-    (("no integrations", TextRole.PLAIN),),
-    ((":apply sets up NGINX, Apache, HAProxy, Tomcat, Java, PKCS#11 or Oracle", TextRole.MUTED),),
-    ((":guide shows the steps for Windows and Vault", TextRole.MUTED),),
+    (("No server or program is set up yet.", TextRole.STRONG),),
+    keycap("e", "Set up NGINX, Apache, HAProxy, Tomcat, Java, PKCS#11 or Oracle"),
+    ((":guide", TextRole.ACCENT), (" shows the steps for Windows and Vault", TextRole.MUTED)),
 )
 APPLY = UiCommand(
-    name="apply", help="set up, change or repair an integration", form=("integration", "apply"), changes=True, key="e"
+    name="apply",
+    help="set up, change or repair an integration",
+    form=("integration", "apply"),
+    changes=True,
+    key="e,plus",
 )
 _FORMS = (
     APPLY,
@@ -79,20 +84,16 @@ class IntegrationScreen(BaseScreen):
 
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *_FORMS)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, APPLY, COPY, REFRESH, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (APPLY, FIX, COPY, REFRESH, FILTER)
+    has_verdict = True
+    own: OwnData[Sequence[CheckedIntegration]]
 
     def __init__(self, session: ContextSession) -> None:
-        self._checked_at: datetime | None = None
-        self._error: HsmctlError | None = None
-        self.integrations: Table[CheckedIntegration] = Table(
-            COLUMNS, lambda each: (each.host, each.name), id="integrations", empty=_ASKING
+        self.integrations: Table[CheckedIntegration] = Table(COLUMNS, lambda it: (it.host, it.name), id="integrations")
+        self.own = OwnData(
+            self, "the client hosts", self._ask, show=self.integrations.show, judge=_verdict, empty=_NONE
         )
         super().__init__(session, self.integrations)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the last check ended."""
-        return self._checked_at
 
     @property
     def selected_id(self) -> str | None:
@@ -100,66 +101,52 @@ class IntegrationScreen(BaseScreen):
         found = self.integrations.current
         return next((each.fix for each in found.worst_first if each.fix), found.name) if found else None
 
-    def on_mount(self) -> None:
-        """Check the integrations."""
-        super().on_mount()
-        self.reload()
-
-    def describe(self, width: int) -> Description | None:
-        """All findings of the selected integration, or the error."""
+    @property
+    def detail_title(self) -> str:
+        """The selected integration."""
         found = self.integrations.current
-        if found is None:
-            return error_details(self._error) if self._error else None
-        return str(found.integration or found.host), list(_lines(found, width))
+        return found.name or found.host if found else "Details"
+
+    @property
+    def problem(self) -> Problem | None:
+        """The worst finding of the selected integration that has a fix."""
+        found = self.integrations.current
+        first = next((each for each in found.worst_first if each.fix), None) if found else None
+        return finding_problem(self, first.level.mark, first.fix) if first else None
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected integration. Its cluster is left out, because the record has it."""
         found = self.integrations.current
         return {"name": (found.name,), "host": (found.host,)} if found and form.field("name") else {}
 
-    def action_open(self) -> None:
-        """Show all findings."""
-        self.action_describe()
-
-    def action_refresh(self) -> None:
-        """Check again."""
-        self.reload()
-
-    def reload(self) -> None:
-        """Check again in the background; the old results stay until then."""
-        self._check()
-
-    @work(group="integrations", exclusive=True)
-    async def _check(self) -> None:
+    async def _ask(self) -> Sequence[CheckedIntegration]:
         connection = self.session.connection
-        checked: Sequence[CheckedIntegration] = ()
-        try:
-            checked = await call(
-                lambda: connection.use(IntegrationChecks).check(seconds=_SECONDS), seconds=2 * _SECONDS
-            )
-            self._error = None
-        except HsmctlError as error:
-            self._error = error
-        self._checked_at = connection.clock.now()
-        self.integrations.set_empty_text(error_lines(self._error, self.size.width) if self._error else _NONE)
-        self.integrations.show(sorted(checked, key=_rank))
-        self.detail.update()
-        self.update_header()
+        checked = await call(lambda: connection.use(IntegrationChecks).check(seconds=_SECONDS), seconds=2 * _SECONDS)
+        return sorted(checked, key=_rank)
 
     def _detail(self, room: Size) -> list[Spans]:
-        found = self.integrations.current
-        return list(_lines(found, room.width)) if found else []
+        found, width, fix = self.integrations.current, room.width, fix_title(self.problem)
+        if found is None:
+            return []
+        lines: list[Spans] = []
+        for each in (each for each in found.worst_first if each.level is not FindingLevel.OK):
+            says = f"{capital(each.says)}. Fix: {each.fix}" if each.fix else capital(each.says)
+            lines += finding_lines(each.level.mark, capital(each.what), says, width, fix=fix if each.fix else "")
+            fix = "" if each.fix else fix
+        if passed := [each for each in found.worst_first if each.level is FindingLevel.OK]:
+            told = (note_lines(sign(Mark.REPORTED), f"{capital(each.what)}: {each.says}", width) for each in passed)
+            lines += [heading("Passed"), *(line for part in told for line in part), ()]
+        if one := found.integration:
+            facts = ("Library", one.library), ("Keys in", one.cluster_id or one.token), ("Files", one.path())
+            lines += section("Setup", facts, width)
+        return lines
 
 
-def _lines(checked: CheckedIntegration, width: int) -> Iterator[Spans]:
-    for each in checked.worst_first:
-        yield from note_lines(sign(each.level.mark), f"{each.what}: {each.says}", width)
-        if each.fix:
-            yield from note_lines((" ", TextRole.PLAIN), f"fix: {each.fix}", width)
-    if one := checked.integration:
-        facts: tuple[Fact, ...] = (
-            ("library", one.library),
-            ("keys in", one.cluster_id or one.token),
-            ("files", one.path()),
-        )
-        yield from fact_lines(facts, width)
+def _verdict(checked: Sequence[CheckedIntegration], width: int) -> list[Spans]:
+    """`checked` is sorted, worst first."""
+    if not checked:
+        return verdict_lines(Mark.UNPROVEN, "not used", "No integrations on the client hosts", width)
+    level, wrong = worst(checked[0].findings), sum(worst(each.findings) is not FindingLevel.OK for each in checked)
+    word = dict(zip(FindingLevel, ("failed", "unknown", "warning", "passed"), strict=True))[level]
+    total = counted(len(checked), "integration")
+    return verdict_lines(level.mark, word, f"{wrong} of {total} did not pass" if wrong else f"{total} checked", width)

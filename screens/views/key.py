@@ -2,42 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from hsmctl.screens.widgets.glyph import keycap
-from hsmctl.screens.views.unavailable_command import why_refused
-
-from hsmctl.screens.state.key_rows import KeyRow, KeyRows, key_rows, list_keys, read_reports, REPORT_SECONDS
-from hsmctl.screens.views.own_data import OwnData
-from hsmctl.screens.views.key_details import key_lines, lint_fix
-from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.facts import marked, section
-from hsmctl.screens.widgets.column import apart
-from hsmctl.screens.widgets.glyph import rank
-from hsmctl.screens.state.command_list import CHECK, FIX
-from hsmctl.screens.state.command import Offer
-from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.key.rules.sharing import Reports
-from hsmctl.base.text_format import counted
-from hsmctl.base.marks import Tone
-from hsmctl.screens.views.unavailable_command import why_unavailable, read_line
-
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, SYNC
+from hsmctl.screens.state.command_list import CHECK, FILTER, SYNC
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.state.key_rows import REPORT_SECONDS, KeyRow, KeyRows, key_rows, list_keys, read_reports
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.views.key_details import key_lines, lint_fix
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.views.unavailable_command import read_line, why_refused
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn, apart
+from hsmctl.screens.widgets.facts import marked, section
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, rank, role, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
@@ -45,13 +27,11 @@ from textual.geometry import Size
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
-from hsmctl.base.findings import Severity
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import counted
 from hsmctl.key.keys import Listing
-from hsmctl.key.rules.lint import lint
-from hsmctl.key.rules.lint_rules import Violation
-from hsmctl.token.rules.key import Identity, Key, MaterialKind, text
+from hsmctl.key.rules.sharing import Reports
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
 
@@ -231,7 +211,9 @@ class KeyScreen(ClusterBaseScreen):
         row = self.keys_table.current
         if row is None:
             return super().describe(width)
-        halves = ((half.identity.object_class.removesuffix("-key"), " ".join(sorted(half.attributes))) for half in row.halves)
+        halves = (
+            (half.identity.object_class.removesuffix("-key"), " ".join(sorted(half.attributes))) for half in row.halves
+        )
         return str(row.key.identity), [*self._detail(Size(width, 0)), (), *section("Attributes", halves, width)]
 
     def action_refresh(self) -> None:
@@ -293,7 +275,9 @@ class KeyScreen(ClusterBaseScreen):
         if not self.chosen or (len(self.chosen) > 1 and not field.several):
             self.warn(f"{form.path[-1]} takes one key" if self.chosen else "no key is selected")
             return None
-        keys = [half for row in self.chosen for half in (row.halves if form.path[-1] in _OF_BOTH_HALVES else (row.key,))]
+        keys = [
+            half for row in self.chosen for half in (row.halves if form.path[-1] in _OF_BOTH_HALVES else (row.key,))
+        ]
         known[field.name] = tuple(map(exact_uris(self._keys()) if form.changes else _pair_uri, keys))
         return known | ({"terms": ()} if form.field("terms") else {})
 
@@ -311,7 +295,10 @@ class KeyScreen(ClusterBaseScreen):
             return ()
         more = len(self.chosen) - _TOLD
         lines = [
-            ((f"  {row.key.identity}", TextRole.STRONG), (f"  {row.key.algorithm} {_KINDS.get(row.kind, row.kind)}", TextRole.MUTED))
+            (
+                (f"  {row.key.identity}", TextRole.STRONG),
+                (f"  {row.key.algorithm} {_KINDS.get(row.kind, row.kind)}", TextRole.MUTED),
+            )
             for row in self.chosen[:_TOLD]
         ]
         return [*lines, *((((f"  and {more:,} more", TextRole.STRONG),),) if more > 0 else ())]
@@ -343,7 +330,10 @@ class KeyScreen(ClusterBaseScreen):
     async def _join(self) -> None:
         if self.own.value is None:
             return
-        check, reports = self.fleet.check(self.cluster), None if isinstance(self._reports, HsmctlError) else self._reports
+        check, reports = (
+            self.fleet.check(self.cluster),
+            None if isinstance(self._reports, HsmctlError) else self._reports,
+        )
         self._joined = check.judgement, check.coverage
         join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports)
         try:
@@ -372,11 +362,16 @@ class KeyScreen(ClusterBaseScreen):
         elif rows.rows:
             verdict = Mark.REPORTED, "passed", "No lint findings, and every HSM has these keys"
         else:
-            verdict = (Mark.PENDING, "reading", "Reading the keys") if inventory.keys else (Mark.UNPROVEN, "empty", "No keys")
+            verdict = (
+                (Mark.PENDING, "reading", "Reading the keys") if inventory.keys else (Mark.UNPROVEN, "empty", "No keys")
+            )
         total = f" of {inventory.total:,}" if inventory.total not in (None, len(inventory.keys)) else ""
         source = (f"{len(inventory.keys):,}{total} objects listed on {listing.replica.name}", TextRole.MUTED)
         found = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
-        return [*verdict_lines(*verdict, width), apart(found, (source,), width) if width >= 100 or len(found) < 7 else found]
+        return [
+            *verdict_lines(*verdict, width),
+            apart(found, (source,), width) if width >= 100 or len(found) < 7 else found,
+        ]
 
     def _detail(self, room: Size) -> list[Spans]:
         row, at = self.keys_table.current, self.fleet.check(self.cluster).at

@@ -4,25 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, REFRESH
+from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.widgets.facts import (
+    Fact,
+    capital,
+    command_lines,
+    finding_lines,
+    section,
+)
+from hsmctl.screens.widgets.glyph import Spans, TextRole, rank, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
-from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
 from hsmctl.cluster.io.key_stores import AwsKeyStores
@@ -48,6 +55,9 @@ class KmsLine:
     """The name of the key store; empty for an imported key."""
     key: str = ""
     """The name of the key; empty for a key store."""
+    problem: str = ""
+    advice: str = ""
+    fix: str = ""
 
     @property
     def name(self) -> str:
@@ -66,14 +76,16 @@ def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Ite
 
 def _store_line(store: KeyStore) -> KmsLine:
     known = KEY_STORE_ERRORS.get(store.error)
-    failure = {"error": cause(store.error), "repair": known and known.next, "next": _NEXT.get(store.state)}
     return KmsLine(
         identity=store.store_id,
         kind="key store",
         mark=store_mark(store.state),
         state=store.state,
         note=store.error or store.cluster_id,
-        facts=_facts({**failure, "cluster": store.cluster_id, "id": store.store_id}),
+        facts=_facts({"cluster": store.cluster_id, "ID": store.store_id}),
+        problem=cause(store.error) or (f"the key store is {store.state.lower()}" if store.state in _NEXT else ""),
+        advice=known.next if known else "",
+        fix=_NEXT.get(store.state, ""),
         store=store.name,
     )
 
@@ -81,8 +93,6 @@ def _store_line(store: KeyStore) -> KmsLine:
 def _key_line(entry: KmsKeyEntry, key: KmsKey) -> KmsLine:
     times = {"created": key.created, "expires": key.expires, "deletion": key.deletion}
     facts = {
-        "problem": entry.problem,
-        "fix": entry.fix,
         "type": f"{key.spec}, {key.usage}",
         "material": entry.store and f"not compared with {key.cluster_id}; :kms_compare does",
         **{name: instant(time) for name, time in times.items() if time},
@@ -98,6 +108,8 @@ def _key_line(entry: KmsKeyEntry, key: KmsKey) -> KmsLine:
         facts=_facts(facts),
         store=entry.store or "",
         key=key.name,
+        problem=entry.problem or "",
+        fix=entry.fix or "",
     )
 
 
@@ -117,7 +129,7 @@ COLUMNS: tuple[TableColumn[KmsLine], ...] = (
     TableColumn(heading=("NAME",), text=_name, width=22, grows=True),
     TableColumn(heading=("KIND",), text=lambda line: line.kind, role=TextRole.MUTED, width=9),
     TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state, width=17),
-    TableColumn(heading=("NOTE",), text=lambda line: line.note, role=TextRole.MUTED, width=20, grows=True),
+    TableColumn(heading=("NOTE",), text=lambda line: line.note, role=TextRole.MUTED, width=20, fills=True),
 )
 
 
@@ -157,45 +169,30 @@ class KmsScreen(BaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *KMS_FORMS)
     has_verdict = True
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, COPY, REFRESH, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, COPY, REFRESH, FILTER)
+    own: OwnData[KmsKeyList]
 
     def __init__(self, session: ContextSession) -> None:
         self._stores: Sequence[KeyStore] = ()
-        self._keys: KmsKeyList | None = None
-        self._at: datetime | None = None
-        self._error: HsmctlError | None = None
         self.lines: Table[KmsLine] = Table(COLUMNS, lambda line: line.identity, id="kms")
+        self.own = OwnData(self, "KMS", self._ask, show=self._fill, judge=self._verdict, empty=_NONE)
         super().__init__(session, self.lines)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When KMS last answered completely."""
-        return self._at
 
     @property
     def selected_id(self) -> str | None:
         """The id of the selected key store, or the ARN of the key."""
         return self.lines.current.identity if self.lines.current else None
 
-    def on_mount(self) -> None:
-        """Ask KMS."""
-        super().on_mount()
-        self.verdict.draw(lambda room: self._summary(room.width))
-        self.read()
+    @property
+    def detail_title(self) -> str:
+        """The name of the selected key store or key."""
+        return self.lines.current.name if self.lines.current else "Details"
 
-    def reload(self) -> None:
-        """Ask KMS again."""
-        self.read()
-
-    def action_refresh(self) -> None:
-        """Ask KMS again."""
-        self.read()
-
-    def describe(self, width: int) -> Description | None:
-        """The selected key store or key in full, or the error."""
-        if line := self.lines.current:
-            return line.name, fact_lines(line.facts, width)
-        return error_details(self._error) if self._error else None
+    @property
+    def problem(self) -> Problem | None:
+        """The selected key store or key, if it has a fix."""
+        line = self.lines.current
+        return finding_problem(self, line.mark, line.fix) if line else None
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the selected key store and key."""
@@ -208,41 +205,38 @@ class KmsScreen(BaseScreen):
         values = self.form_values(form) or {}
         return [((f"  {values[name][0]}", TextRole.STRONG),) for name in ("store", "kms_key") if name in values]
 
-    @work(group="kms", exclusive=True)
-    async def read(self) -> None:
-        """Read in the background. Key stores are shown first, because keys take longer and need more rights."""
+    async def _ask(self) -> KmsKeyList:
+        """Key stores are shown first, because keys take longer and need more rights."""
         connection = self.session.connection
-        try:
-            self._stores = await call(lambda: connection.use(AwsKeyStores).all(), seconds=SECONDS)
-            self._fill()
-            self._keys = await call(
-                lambda: connection.use(KmsKeyReader).list(self._stores, imported=True), seconds=SECONDS
-            )
-            self._at, self._error = connection.clock.now(), None
-        except HsmctlError as error:
-            self._error = error
-        self.lines.set_empty_text(error_lines(self._error, self.size.width) if self._error else _NONE)
-        self._fill()
+        self._stores = await call(lambda: connection.use(AwsKeyStores).all(), seconds=SECONDS)
+        self._fill(self.own.value)
+        return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True), seconds=SECONDS)
 
-    def _fill(self) -> None:
-        self.lines.show(list(kms_lines(self._stores, self._keys.entries if self._keys else ())))
-        self.detail.draw(self._detail)
-        self.verdict.refresh(layout=True)
-        self.update_header()
+    def _fill(self, keys: KmsKeyList | None) -> None:
+        self.lines.show(list(kms_lines(self._stores, keys.entries if keys else ())))
 
-    def _summary(self, width: int) -> Iterator[Spans]:
+    def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
         """How much there is, how much of it needs attention, and what could not be read."""
-        if self._keys:
-            wrong = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
-            counts = f"{counted(len(self._stores), 'key store')}, {counted(len(self._keys.entries), 'KMS key')}"
-            worst = min(wrong, key=list(Mark).index, default=Mark.REPORTED)
-            yield from note_lines(
-                sign(worst), f"{counted(len(wrong), 'problem')} in {counts}" if wrong else counts, width
-            )
-        elif not self._error:
-            yield from note_lines(sign(Mark.PENDING), "asking KMS", width)
-        for unknown in (str(self._error),) if self._error else self._keys.unknown if self._keys else ():
+        wrong = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
+        counts = f"{counted(len(self._stores), 'key store')}, {counted(len(keys.entries), 'KMS key')}"
+        if wrong:
+            word = "failed" if Mark.BAD in wrong else "warning"
+            yield from verdict_lines(min(wrong, key=rank), word, f"{counted(len(wrong), 'problem')} in {counts}", width)
+        elif keys.unknown:
+            yield from verdict_lines(Mark.UNREADABLE, "incomplete", counts, width)
+        else:
+            yield from verdict_lines(Mark.REPORTED, "healthy" if self.lines.rows.items else "not used", counts, width)
+        for unknown in keys.unknown:
             yield from note_lines(sign(Mark.UNREADABLE), unknown, width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        return fact_lines(self.lines.current.facts, room.width) if self.lines.current else []
+        line, width = self.lines.current, room.width
+        if line is None:
+            return []
+        fix = fix_title(self.problem)
+        found = (
+            finding_lines(line.mark, capital(line.problem), capital(line.advice), width, fix=fix)
+            if line.problem
+            else []
+        )
+        return [*found, *command_lines(() if fix else (line.fix,), width), *section("", line.facts, width)]

@@ -9,23 +9,28 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import CLEAR, FILTER, HELP, INJECT, LINE, PLAY, REFRESH
+from hsmctl.screens.state.command_list import CLEAR, FILTER, INJECT, PLAY
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, side_by_side
-from hsmctl.screens.widgets.facts import error_lines
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, rank, role, sign
+from hsmctl.screens.widgets.detail import Detail, fact_lines, heading
+from hsmctl.screens.widgets.facts import muted_lines
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, rank, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from rich.cells import cell_len
 from textual import work
+from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -89,12 +94,10 @@ def topology_lines(world: LabState, width: int) -> Iterator[Spans]:
 
 def active_fault_lines(world: LabState, now: datetime) -> Iterator[Spans]:
     """Show the active faults, newest first, or how to inject one."""
+    yield heading("Active faults")
     if not world.faults:
-        yield (" ", TextRole.PLAIN), sign(Mark.REPORTED), (" no fault is active", TextRole.PLAIN)
-        says = "  injects a fault at this HSM; its effects show on the other screens"
-        yield (" i", TextRole.ACCENT), (says, TextRole.MUTED)
+        yield SPACE, *keycap("i", "None; inject one at the selected HSM")
         return
-    yield (f" ACTIVE FAULTS {len(world.faults)}", TextRole.STRONG), ("   C clears one, or all", TextRole.MUTED)
     says_of = {kind.name: kind.says for kind in world.kinds}
     for fault in reversed(world.faults):
         since = age(now, datetime.fromtimestamp(fault.since, UTC)) if fault.since else ""
@@ -105,14 +108,14 @@ def active_fault_lines(world: LabState, now: datetime) -> Iterator[Spans]:
             yield ((f"       {says_of[fault.name]}", TextRole.MUTED),)
 
 
-def fault_kind_lines(world: LabState, room: int) -> Iterator[Spans]:
-    """Show the scenarios, and as many kinds of faults as fit."""
-    if room < 4:
-        return
-    yield (" FAULTS YOU CAN INJECT", TextRole.STRONG), ("   i injects one, d lists all", TextRole.MUTED)
+def fault_kind_lines(world: LabState, room: Size) -> Iterator[Spans]:
+    """Show the scenarios, and the kinds of faults."""
     if world.scenarios:
-        yield (" P plays  ", TextRole.ACCENT), (" ".join(world.scenarios), TextRole.PLAIN)
-    for kind in world.kinds[: room - 2]:
+        yield heading("Scenarios", "P plays one")
+        yield from muted_lines(", ".join(world.scenarios), room.width)
+        yield ()
+    yield heading("Faults", "i injects one, d lists all")
+    for kind in world.kinds:
         yield (f" {kind.name:<20}", TextRole.PLAIN), (kind.says, TextRole.MUTED)
 
 
@@ -165,9 +168,6 @@ def _branch(zone: str, index: int, rows: Sequence[tuple[str, list[Span]]]) -> st
 LAB_SECONDS = 30.0
 """Time limit for a request to the lab."""
 
-_ROOMY = 150
-"""Width from which the kinds of faults are shown beside the lab."""
-_ASKING: tuple[Spans, ...] = (((f"{Mark.PENDING.glyph} reading the lab", TextRole.ACCENT),),)
 _NONE: tuple[Spans, ...] = (
     (("No lab is running.", TextRole.STRONG),),
     (("hsmctl lab up", TextRole.ACCENT), ("  starts one on this machine", TextRole.MUTED)),
@@ -176,7 +176,7 @@ _NONE: tuple[Spans, ...] = (
 
 _EMPTY: tuple[Spans, ...] = (
     (("The lab has no HSM yet.", TextRole.STRONG),),
-    ((":fleet", TextRole.ACCENT), ("  then :arm, :create and :ceremony make a cluster", TextRole.MUTED)),
+    keycap("I", "Make a cluster"),
 )
 
 
@@ -185,15 +185,15 @@ class LabScreen(BaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, INJECT, CLEAR, PLAY)
     reload_seconds = 5.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, REFRESH, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, FILTER)
+    own: OwnData[LabState]
 
     def __init__(self, session: ContextSession) -> None:
-        self._world: LabState | None = None
-        self._error: HsmctlError | None = None
         self._said: tuple[str, ...] = ()
         """Messages of the running scenario."""
-        self._at: datetime | None = None
-        self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes", empty=_ASKING)
+        self._kinds = Detail()
+        self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes")
+        self.own = OwnData(self, "the lab", self._ask, show=self._show, judge=_verdict)
         super().__init__(session, self.nodes)
 
     @property
@@ -208,18 +208,19 @@ class LabScreen(BaseScreen):
         return self.nodes.current.hsm_id if self.nodes.current else None
 
     @property
-    def data_time(self) -> datetime | None:
-        """When the list was read."""
-        return self._at
+    def detail_title(self) -> str:
+        """The same for all HSMs."""
+        return "Lab"
 
-    def on_mount(self) -> None:
-        """Read the state of the lab."""
-        super().on_mount()
-        self.read()
+    def body(self) -> ComposeResult:
+        """The verdict, the HSMs, and the lab with its faults beside those that can be injected."""
+        self.list_panel.entitle("HSM processes")
+        yield from (self.verdict, self.list_panel)
+        yield Area(self.detail_panel, Panel("Try", self._kinds, id="kinds"), id="below")
 
     def arguments(self, takes: ArgumentKind) -> list[str]:
         """Offer faults, active faults and scenarios for completion."""
-        world = self._world
+        world = self.own.value
         if world is not None and takes is ArgumentKind.FAULT:
             return [kind.name for kind in world.kinds]
         if world is not None and takes is ArgumentKind.IN_FORCE:
@@ -234,35 +235,31 @@ class LabScreen(BaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """The lab's folder, address and options, and all kinds of faults."""
-        if self._world is None:
+        if self.own.value is None:
             return None
-        status = self._world.status
+        status = self.own.value.status
         told = [("folder", status.folder), ("endpoint", status.endpoint_url or ""), ("process", str(status.pid or ""))]
         host = status.client_host
         told += [("client host", f"{host.name} {host.state} {host.address}:{host.port}")] if host else []
         told += sorted(status.env.items())
-        kinds = [(kind.name, kind.says) for kind in self._world.kinds]
-        return "lab", [*fact_lines(told, width), (), ((" FAULTS", TextRole.STRONG),), *fact_lines(kinds)]
+        kinds = [(kind.name, kind.says) for kind in self.own.value.kinds]
+        return "lab", [*fact_lines(told, width), (), heading("Faults"), *fact_lines(kinds)]
 
     def action_refresh(self) -> None:
         """Read the lab and its emulated AWS again."""
         super().action_refresh()
-        self.read()
-
-    def reload(self) -> None:
-        """Read the lab again."""
-        self.read()
+        self.hsmctl_app.look(afresh=True)
 
     async def action_inject(self, words: str = "") -> None:
         """Inject a fault at the selected HSM; after its name, the key, user or region it concerns."""
-        if self._world is None:
+        if self.own.value is None:
             self.warn("the lab has not answered yet")
             return
         if any(word.startswith("-") for word in words.split()):
             await self.perform(INJECT._replace(form=("lab", "fault", "inject")), words)
             return
         name, *about = words.split()[:2] or [""]
-        kind = next((kind for kind in self._world.kinds if kind.name == name), None)
+        kind = next((kind for kind in self.own.value.kinds if kind.name == name), None)
         if kind is None:
             await self.ask_line("inject ")
         else:
@@ -286,16 +283,6 @@ class LabScreen(BaseScreen):
         else:
             await self.ask_line("play ")
 
-    @work(group="lab", exclusive=True)
-    async def read(self) -> None:
-        """Read the lab in the background."""
-        try:
-            self._world, self._error = await self._ask(), None
-            self._at = self.session.connection.clock.now()
-        except HsmctlError as error:
-            self._error = error
-        self._show()
-
     @work(group="lab change")
     async def _run_in_lab(self, change: Callable[[], str]) -> None:
         """Change the lab, show what was done, and refresh everything."""
@@ -317,7 +304,7 @@ class LabScreen(BaseScreen):
 
     async def _ask(self) -> LabState:
         """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
-        lab, known = self.session.connection.use(LabRunner), self._world
+        lab, known = self.session.connection.use(LabRunner), self.own.value
         status, kinds, names = await asyncio.gather(
             call(lab.status, seconds=LAB_SECONDS),
             call(lambda: known.kinds if known else lab.use(LabProgram).kinds(), seconds=LAB_SECONDS),
@@ -344,34 +331,27 @@ class LabScreen(BaseScreen):
             region=about if "region" in kind.takes else None,
         )
 
-    def _show(self) -> None:
-        nodes = self._world.status.nodes if self._world else ()
-        self.nodes.set_empty_text(_EMPTY if self._world and self._world.status.running else _NONE)
-        if self._error is not None:
-            self.nodes.set_empty_text(error_lines(self._error, self.size.width))
-        self.nodes.show(sorted(nodes, key=lambda node: (rank(node_mark(node)), node.zone, node.hsm_id)))
-        self.detail.draw(self._detail)
+    def _show(self, world: LabState) -> None:
+        self.nodes.set_empty_text(_EMPTY if world.status.running else _NONE)
+        self.nodes.show(sorted(world.status.nodes, key=lambda node: (rank(node_mark(node)), node.zone, node.hsm_id)))
+        self._kinds.draw(partial(fault_kind_lines, world))
 
     def _detail(self, room: Size) -> list[Spans]:
-        """The lab with its active faults, messages of the scenario, and the kinds of faults."""
-        world = self._world
+        """The lab with its active faults, and the messages of the scenario."""
+        world = self.own.value
         if world is None:
             return []
-        wide = room.width >= _ROOMY
-        width = room.width * 3 // 5 if wide else room.width
-        lines = [*topology_lines(world, width), (), *active_fault_lines(world, self.session.connection.clock.now())]
+        lines = [*active_fault_lines(world, self.session.connection.clock.now()), ()]
         if self._said:
-            lines += [(), ((" SCENARIO", TextRole.STRONG),), *(((f" {text}", TextRole.PLAIN),) for text in self._said)]
-        if wide:
-            return side_by_side(lines, fault_kind_lines(world, room.height), width)
-        return [*lines, (), *fault_kind_lines(world, room.height - len(lines) - 1)]
+            lines += [heading("Scenario"), *(((f" {text}", TextRole.PLAIN),) for text in self._said), ()]
+        return [*lines, heading("Network"), *topology_lines(world, room.width)]
 
     def _columns(self) -> tuple[TableColumn[LabNode], ...]:
         def mark(node: LabNode) -> Spans:
             return sign(node_mark(node)), (f" {node.hsm_id}", TextRole.STRONG)
 
         def zone(node: LabNode) -> str:
-            nodes = self._world.status.nodes if self._world else ()
+            nodes = self.own.value.status.nodes if self.own.value else ()
             return zone_names(each.zone for each in nodes).get(node.zone, node.zone)
 
         return (
@@ -396,6 +376,17 @@ class LabScreen(BaseScreen):
                 heading=("FAULTS",), text=lambda node: " ".join(node.faults), role=TextRole.BAD, width=12, grows=True
             ),
         )
+
+
+def _verdict(world: LabState, width: int) -> list[Spans]:
+    status = world.status
+    if not status.running:
+        return verdict_lines(Mark.UNPROVEN, "stopped", "The lab is not running", width)
+    says = f"{sum(node.state == 'running' for node in status.nodes)} of {counted(len(status.nodes), 'HSM')} running"
+    if world.faults:
+        return verdict_lines(Mark.ATTENTION, "faults", f"{counted(len(world.faults), 'fault')} injected, {says}", width)
+    mark = min(map(node_mark, status.nodes), key=rank, default=Mark.REPORTED)
+    return verdict_lines(mark, "failed" if mark is Mark.BAD else "running", f"{says}, no fault is active", width)
 
 
 def _process(node: LabNode) -> str:

@@ -10,20 +10,20 @@ from typing import Any, ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import DESCRIBE, FILTER, HELP, LINE, OPEN, OPERATION
+from hsmctl.screens.state.command_list import DESCRIBE, FILTER, OPEN, OPERATION
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.facts import Fact, error_lines
+from hsmctl.screens.widgets.detail import fact_lines, heading
+from hsmctl.screens.widgets.facts import Fact, capital, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
 from textual.geometry import Size
 
-from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, instant
+from hsmctl.base.text_format import age, counted, instant
 
 _CHAIN = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")
 """Fields that the table already shows, or that say nothing to an operator."""
@@ -105,12 +105,14 @@ class LogScreen(BaseScreen):
     """The list of journal records."""
 
     reload_seconds = 5.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, FILTER)
+    has_verdict = True
+    own: OwnData[Sequence[Record]]
 
     def __init__(self, session: ContextSession) -> None:
-        self._error: HsmctlError | None = None
-        self._at: datetime | None = None
-        self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log", empty=_NONE)
+        self._failed = 0
+        self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log")
+        self.own = OwnData(self, "the journal", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
         super().__init__(session, self.records)
 
     @property
@@ -118,24 +120,6 @@ class LogScreen(BaseScreen):
         """The id of the operation."""
         record = self.records.current
         return str(record.fields["operation"]) if record and "operation" in record.fields else None
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the list was read."""
-        return self._at
-
-    def on_mount(self) -> None:
-        """Read the journal."""
-        super().on_mount()
-        self.read()
-
-    def action_refresh(self) -> None:
-        """Read the journal again."""
-        self.read()
-
-    def reload(self) -> None:
-        """Read the journal again."""
-        self.read()
 
     def tick(self) -> None:
         """Update the ages in the table too."""
@@ -151,22 +135,24 @@ class LogScreen(BaseScreen):
         else:
             self.action_describe()
 
-    @work(group="journal", exclusive=True)
-    async def read(self) -> None:
-        """Read the records in the background."""
-        try:
-            found = await call(lambda: _records(self.session.connection.journal.records()))
-        except HsmctlError as error:
-            self.records.set_empty_text(error_lines(error, self.size.width))
-            return
-        self._at = self.session.connection.clock.now()
-        self.records.show(found[::-1])
+    async def _ask(self) -> Sequence[Record]:
+        return await call(lambda: _records(self.session.connection.journal.records())[::-1])
+
+    def _listed(self, records: Sequence[Record]) -> None:
+        self._failed = sum(each.mark is Mark.BAD for each in records)
+        self.records.show(records)
+
+    def _verdict(self, records: Sequence[Record], width: int) -> list[Spans]:
+        says, note = counted(len(records), "record"), ":verify_journal checks their hashes"
+        if self._failed:
+            return verdict_lines(Mark.ATTENTION, "failures", f"{says}, {self._failed:,} about a failure", width, note)
+        return verdict_lines(Mark.REPORTED, "no failures", says, width, note)
 
     def describe(self, width: int) -> Description | None:
         """All fields of the record."""
         record = self.records.current
         if record is None:
-            return None
+            return super().describe(width)
         told = [fact for name, value in record.fields.items() for fact in _facts(name, value)]
         return f"record {record.number}: {record.kind}", fact_lines(told, width)
 
@@ -178,7 +164,7 @@ class LogScreen(BaseScreen):
         told += [("from", str(record.fields.get("source") or ""))]
         told += [fact for name, value in record.fields.items() if name not in _CHAIN for fact in _facts(name, value)]
         steps = [_step(number, says, record) for number, says in enumerate(record.steps, 1)]
-        return [*fact_lines(told, room.width), (), *steps]
+        return [*section("", told, room.width), *((heading("Steps"), *steps) if steps else ())]
 
     def _columns(self) -> tuple[TableColumn[Record], ...]:
         return (
@@ -190,8 +176,13 @@ class LogScreen(BaseScreen):
                 width=7,
                 align_right=True,
             ),
-            TableColumn(heading=("WHAT",), text=lambda record: record.kind, draw=_drawn, width=22),
-            TableColumn(heading=("ABOUT",), text=lambda record: record.what, width=20, grows=True),
+            TableColumn(
+                heading=("WHAT",),
+                text=lambda record: f"{record.kind} {record.kind.replace('-', ' ')}",
+                draw=_drawn,
+                width=22,
+            ),
+            TableColumn(heading=("ABOUT",), text=lambda record: record.what, width=20, fills=True),
             TableColumn(heading=("BY",), text=_who, role=TextRole.MUTED, width=12, from_width=70),
         )
 
@@ -225,7 +216,10 @@ def _step(number: int, says: str, record: Record) -> Spans:
 
 def _drawn(record: Record) -> Spans:
     mark = record.mark
-    return sign(mark) if mark else (" ", TextRole.PLAIN), (f" {record.kind}", role(mark) if mark else TextRole.STRONG)
+    return sign(mark) if mark else (" ", TextRole.PLAIN), (
+        f" {capital(record.kind.replace('-', ' '))}",
+        role(mark) if mark else TextRole.PLAIN,
+    )
 
 
 def _short(value: object) -> bool:

@@ -13,10 +13,10 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.facts import Fact
+from hsmctl.screens.widgets.facts import Fact, capital, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
@@ -70,7 +70,9 @@ COLUMNS: tuple[TableColumn[AlertCondition], ...] = (
         sort_key=lambda each: _WORST_FIRST.index(each.mark),
         width=13,
     ),
-    TableColumn(heading=("FIRES IF",), text=lambda each: each.alert.summary, role=TextRole.MUTED, width=24, grows=True),
+    TableColumn(
+        heading=("FIRES IF",), text=lambda each: capital(each.alert.summary), role=TextRole.MUTED, width=24, fills=True
+    ),
 )
 
 
@@ -78,7 +80,8 @@ class MetricsScreen(BaseScreen):
     """The alerts about the clusters of one context and region."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *FILES)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, *FILES[:2])
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, *FILES[:3])
+    has_verdict = True
 
     def __init__(self, session: ContextSession) -> None:
         self.alerts: Table[AlertCondition] = Table(COLUMNS, lambda each: each.alert.name, id="alerts")
@@ -98,15 +101,28 @@ class MetricsScreen(BaseScreen):
         """Show the alerts, worst first."""
         found = (_condition(alert, self.fleet) for alert in FINDING_ALERTS)
         self.alerts.show(sorted(found, key=lambda each: _WORST_FIRST.index(each.mark)))
-        self.detail.draw(self._detail)
+        self.list_panel.entitle("Alerts for Prometheus")
+        self.verdict.draw(self._verdict)
+        self.detail.update()
 
-    def describe(self, width: int) -> Description | None:
-        """The selected alert in full."""
-        found = self.alerts.current
-        return (found.alert.name, fact_lines(_facts(found), width)) if found else None
+    def _verdict(self, room: Size) -> list[Spans]:
+        alerts = self.alerts.rows.items
+        met, unknown = sum(bool(each.met) for each in alerts), sum(each.unknown and not each.met for each in alerts)
+        if met:
+            says = f"The conditions of {met} of {counted(len(alerts), 'alert')} are met"
+            return verdict_lines(alerts[0].mark, "would fire", says, room.width)
+        if unknown:
+            return verdict_lines(
+                Mark.UNREADABLE, "unknown", f"{counted(unknown, 'alert')} cannot be judged", room.width
+            )
+        return verdict_lines(Mark.REPORTED, "quiet", f"None of {counted(len(alerts), 'alert')} would fire", room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        return fact_lines(_facts(self.alerts.current), room.width) if self.alerts.current else []
+        found, width = self.alerts.current, room.width
+        if found is None:
+            return []
+        now = (finding_lines(found.mark, name, capital(finding.says), width) for name, finding in found.met)
+        return [*(line for block in now for line in block), *section("Alert", _facts(found.alert), width)]
 
 
 def _finding(work: Problem) -> StatusFinding:
@@ -124,10 +140,7 @@ def _condition(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
     return AlertCondition(alert, met, unread or unknown or bool(fleet.error or fleet.status_error))
 
 
-def _facts(condition: AlertCondition) -> Iterator[Fact]:
-    alert = condition.alert
-    for name, finding in condition.met:
-        yield "now", f"{name}: {finding.says}"
+def _facts(alert: FindingAlert) -> Iterator[Fact]:
     yield "fires if", f"{alert.summary}, for {alert.after}"
     for severity in alert.severities:
         yield "query", alert.expression(severity)

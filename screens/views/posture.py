@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
-from datetime import datetime
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, OPEN, REFRESH
+from hsmctl.screens.state.command_list import COPY, FILTER, FIX, OPEN, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import Description
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
+from hsmctl.screens.widgets.detail import heading, note_lines
+from hsmctl.screens.widgets.facts import (
+    capital,
+    command_lines,
+    finding_lines,
+    section,
+)
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
@@ -31,9 +37,7 @@ from hsmctl.posture.rules.observation import PostureOutcome
 
 SECONDS = 60.0
 """Time limit for the check."""
-_ASKING: tuple[Spans, ...] = (
-    ((f"{Mark.PENDING.glyph} reading the cluster, its network, IAM, CloudTrail and alarms", TextRole.ACCENT),),
-)
+_WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed"}
 _SEVERE = (Severity.CRITICAL, Severity.HIGH)
 
 
@@ -52,7 +56,7 @@ def mark_of(result: PostureResult) -> Mark:
 
 def _outcome(result: PostureResult) -> Spans:
     mark = mark_of(result)
-    word = result.severity if result.outcome is PostureOutcome.BROKEN else result.outcome
+    word = result.severity if result.outcome is PostureOutcome.BROKEN else _WORDS.get(result.outcome, result.outcome)
     return sign(mark), (f" {word}", role(mark) if result.outcome is PostureOutcome.BROKEN else TextRole.PLAIN)
 
 
@@ -65,13 +69,14 @@ COLUMNS: tuple[TableColumn[PostureResult], ...] = (
     TableColumn(heading=("RULE",), text=lambda each: each.rule.rule_id, width=6),
     TableColumn(
         heading=("RESULT",),
-        text=lambda each: f"{each.outcome} {each.severity}",
+        text=lambda each: f"{each.outcome} {_WORDS.get(each.outcome, '')} {each.severity}",
         draw=_outcome,
         sort_key=lambda each: _ORDER[each.outcome],
-        width=16,
+        width=10,
+        grows=True,
     ),
-    TableColumn(heading=("REQUIREMENT",), text=lambda each: each.rule.says, width=30, grows=True),
-    TableColumn(heading=("SEEN",), text=_seen, role=TextRole.MUTED, width=30, grows=True, from_width=110),
+    TableColumn(heading=("REQUIREMENT",), text=lambda each: capital(each.rule.says), width=30, fills=True),
+    TableColumn(heading=("SEEN",), text=_seen, role=TextRole.MUTED, width=50, from_width=150),
 )
 
 
@@ -79,104 +84,62 @@ class PostureScreen(ClusterBaseScreen):
     """The posture check of one cluster and its account."""
 
     reload_seconds = 900.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, COPY, REFRESH, FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, COPY, REFRESH, FILTER)
+    details_beside = True
+    own: OwnData[PostureReport]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._report: PostureReport | None = None
-        self._error: HsmctlError | None = None
-        self._asking = False
-        self.rules: Table[PostureResult] = Table(
-            COLUMNS, lambda each: (each.rule.rule_id, each.scope), id="posture", empty=_ASKING
-        )
+        self.rules: Table[PostureResult] = Table(COLUMNS, lambda each: (each.rule.rule_id, each.scope), id="posture")
+        what = "the cluster, its network, IAM, CloudTrail and alarms"
+        self.own = OwnData(self, what, self._ask, show=lambda report: self.rules.show(report.results), judge=_verdict)
         super().__init__(session, cluster, self.rules)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the facts were read."""
-        return self._report.at if self._report else None
 
     @property
     def selected_id(self) -> str | None:
         """The next command for the selected rule, else its id."""
         found = self.rules.current
-        return next((each.fix for each in found.observations if each.fix), found.rule.rule_id) if found else None
+        return next(_fixes(found), found.rule.rule_id) if found else None
 
-    def on_mount(self) -> None:
-        """Check the rules."""
-        super().on_mount()
-        self.verdict.draw(lambda room: self._summary(room.width))
-        self.read()
+    @property
+    def detail_title(self) -> str:
+        """The id of the selected rule."""
+        return self.rules.current.rule.rule_id if self.rules.current else "Details"
 
-    def describe(self, width: int) -> Description | None:
-        """The selected rule in full, or the error."""
+    @property
+    def problem(self) -> Problem | None:
+        """The selected rule, if it has a fix."""
         found = self.rules.current
-        if found is None:
-            return error_details(self._error) if self._error else None
-        return f"{found.rule.rule_id} {found.rule.says}", fact_lines(_facts(found), width)
+        return finding_problem(self, mark_of(found), next(_fixes(found), "")) if found else None
 
-    def action_open(self) -> None:
-        """Show the selected rule in full."""
-        self.action_describe()
-
-    def action_refresh(self) -> None:
-        """Check the rules again."""
-        self.read()
-
-    def reload(self) -> None:
-        """Check the rules again."""
-        self.read()
-
-    @work(group="posture", exclusive=True)
-    async def read(self) -> None:
-        """Read the facts and judge them in the background; the old results stay until then."""
-        service = self.session.connection
+    async def _ask(self) -> PostureReport:
         options = PostureOptions(ids=(self._cluster.cluster_id,), seconds=SECONDS)
-        self._asking = True
-        self.verdict.refresh()
-        try:
-            self._report = await call(lambda: service.use(PostureChecks).check(options), seconds=2 * SECONDS)
-            self._error = None
-        except HsmctlError as error:
-            self._error = error
-        finally:
-            self._asking = False
-            self._fill()
-
-    def _fill(self) -> None:
-        if self._error:
-            self.rules.set_empty_text(error_lines(self._error, self.size.width))
-        if self._report:
-            self.rules.show(list(self._report.results))
-        self.verdict.refresh(layout=True)
-        self.update_header()
-
-    def _summary(self, width: int) -> Iterator[Spans]:
-        """How many rules are broken, and what could not be read."""
-        pending: Spans = (sign(Mark.PENDING), (" checking   ", TextRole.ACCENT)) if self._asking else ()
-        if self._report is None:
-            yield ((" ", TextRole.PLAIN), *pending)
-            return
-        results = self._report.results
-        counts = {each: sum(one.outcome is each for one in results) for each in PostureOutcome}
-        told = [f"{counted(counts[PostureOutcome.BROKEN], 'rule')} broken"]
-        told += [f"{counts[each]} {each}" for each in tuple(PostureOutcome)[1:4] if counts[each]]
-        yield (" ", TextRole.PLAIN), *pending, sign(mark_of(results[0])), (f" {', '.join(told)}", TextRole.PLAIN)
-        if self._error:
-            yield from note_lines(sign(Mark.UNREADABLE), f"the last check failed: {self._error}", width)
+        return await call(lambda: self.session.connection.use(PostureChecks).check(options), seconds=2 * SECONDS)
 
     def _detail(self, room: Size) -> list[Spans]:
-        found = self.rules.current
-        return fact_lines(_facts(found), room.width) if found else []
+        """What was seen, why it matters, and the next commands."""
+        found, width = self.rules.current, room.width
+        if found is None:
+            return []
+        open_ = found.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
+        title = f"{capital(_WORDS.get(found.outcome, found.outcome))}: {found.rule.says}"
+        why = f"{capital(found.rule.why)}." if open_ else ""
+        lines = [*finding_lines(mark_of(found), title, why, width, fix=fix_title(self.problem)), heading("Seen")]
+        for each in found.observations:
+            known = f" ({each.grade}, {instant(each.at)})" if each.at else f" ({each.grade})" if each.grade else ""
+            waived = f": accepted, {each.waiver}" if each.waiver else ""
+            lines += note_lines(("·", TextRole.MUTED), f"{each.says}{known}{waived}", width)
+        about = ("Severity", found.severity), ("Source", found.rule.basis), ("About", found.scope)
+        return [*lines, (), *command_lines(_fixes(found), width), *section("Rule", about, width)]
 
 
-def _facts(result: PostureResult) -> Iterator[Fact]:
-    """What was seen, why it matters, and the next commands."""
-    for index, each in enumerate(result.observations):
-        known = f" ({each.grade}, {instant(each.at)})" if each.at else f" ({each.grade})" if each.grade else ""
-        yield "" if index else "seen", f"{each.says}{known}{f': accepted, {each.waiver}' if each.waiver else ''}"
-    if result.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN):
-        yield "why", result.rule.why
-    for index, fix in enumerate(dict.fromkeys(each.fix for each in result.observations if each.fix)):
-        yield "" if index else "next", fix
-    yield "source", result.rule.basis
-    yield "about", result.scope
+def _fixes(result: PostureResult) -> Iterator[str]:
+    return iter(dict.fromkeys(each.fix for each in result.observations if each.fix))
+
+
+def _verdict(report: PostureReport, width: int) -> list[Spans]:
+    counts = Counter(each.outcome for each in report.results)
+    broken, unknown = counts[PostureOutcome.BROKEN], counts[PostureOutcome.UNKNOWN]
+    mark = mark_of(report.results[0])
+    word = "failed" if broken else "incomplete" if unknown else "passed"
+    says = ", ".join(f"{counts[each]} {_WORDS.get(each, each)}" for each in PostureOutcome if counts[each])
+    return verdict_lines(mark, word, f"{counted(len(report.results), 'rule')}: {says}", width)

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Mapping
 from datetime import datetime
 from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE, FILTER, HELP, LINE, REFRESH
+from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import Description
+from hsmctl.screens.state.problem import Problem
+from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.finding_fix import finding_problem, fix_title
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.facts import Fact
+from hsmctl.screens.widgets.detail import heading
+from hsmctl.screens.widgets.facts import capital, command_lines, finding_lines, marked, muted_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
@@ -25,7 +29,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import counted, printable
 from hsmctl.connection import Connection
 from hsmctl.recovery.capacity import Capacities
 from hsmctl.recovery.report import RecoveryReports
@@ -37,7 +41,7 @@ SECONDS = 120.0
 """Time limit for each part."""
 FORMS = (
     form_command("manifest", "sign the list of keys and users", "recovery", "manifest", changes=False),
-    form_command("drill", "restore a backup into a temporary cluster and compare it", "backup", "drill"),
+    DRILL,
     form_command(
         "what_if", "show what the loss of an HSM or the region would mean", "cluster", "what-if", changes=False
     ),
@@ -54,7 +58,7 @@ class RecoveryRow(NamedTuple):
 
 def _report(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
     found = connection.use(RecoveryReports).report(cluster, seconds=SECONDS)
-    groups = {"backups": found.home, "takeover": found.standby}
+    groups = {"Backups": found.home, "Failover": found.standby}
     return [RecoveryRow(about, each) for about, findings in groups.items() for each in findings]
 
 
@@ -62,28 +66,35 @@ def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
     facts = connection.use(WhatIfs).facts(
         cluster, connection.use(WhatIfs).key_reader(connection.stored_login()), SECONDS
     )
-    groups = {f"without {loss.name.rpartition('-')[2]}": after(facts, loss).findings for loss in losses(cluster)}
+    groups = {f"If {loss.name} fails": after(facts, loss).findings for loss in losses(cluster)}
     return [RecoveryRow(about, each) for about, findings in groups.items() for each in findings]
 
 
 def _capacity(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    return [RecoveryRow("capacity", each.finding) for each in connection.use(Capacities).read(cluster, SECONDS)]
+    return [RecoveryRow("Capacity", each.finding) for each in connection.use(Capacities).read(cluster, SECONDS)]
 
 
+def _topic(finding: RecoveryFinding) -> str:
+    return "Restore test" if finding.topic == "proof" else capital(printable(finding.topic))
+
+
+_WORDS = dict(zip(FindingLevel, ("failed", "unknown", "with warnings", "passed"), strict=True))
+_VERDICTS = dict(zip(FindingLevel, ("at risk", "unknown", "warning", "ready"), strict=True))
 _PARTS: Mapping[str, Callable[[Connection, Cluster], list[RecoveryRow]]] = {
-    "backups and takeover": _report,
-    "capacity": _capacity,
-    "loss of a zone": _zones,
+    "Backups and failover": _report,
+    "Capacity": _capacity,
+    "Loss of an AZ": _zones,
 }
 COLUMNS: tuple[TableColumn[RecoveryRow], ...] = (
-    TableColumn(heading=("ABOUT",), text=lambda row: row.about, role=TextRole.MUTED, width=10),
+    TableColumn(heading=("ABOUT",), text=lambda row: row.about, role=TextRole.MUTED, width=10, grows=True),
     TableColumn(
         heading=("WHAT",),
-        text=lambda row: f"{row.finding.level} {row.finding.topic}",
-        draw=lambda row: (sign(row.finding.level.mark), (f" {printable(row.finding.topic)}", TextRole.PLAIN)),
-        width=24,
+        text=lambda row: f"{row.finding.level} {row.finding.topic} {_topic(row.finding)}",
+        draw=lambda row: (sign(row.finding.level.mark), (f" {_topic(row.finding)}", TextRole.PLAIN)),
+        width=16,
+        grows=True,
     ),
-    TableColumn(heading=("RESULT",), text=lambda row: printable(row.finding.says), width=30, grows=True),
+    TableColumn(heading=("RESULT",), text=lambda row: printable(row.finding.says), width=30, fills=True),
 )
 
 
@@ -92,16 +103,13 @@ class RecoveryScreen(ClusterBaseScreen):
 
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, REFRESH, *FORMS[:2], FILTER, LINE, HELP)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, DRILL, FORMS[0], REFRESH, FILTER)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._found: dict[str, list[RecoveryRow]] = {}
         self._times: dict[str, datetime] = {}
         self._reading = set(_PARTS)
-        waiting: Spans = (sign(Mark.PENDING), (" reading backups, regions, keys and clients", TextRole.ACCENT))
-        self.rows: Table[RecoveryRow] = Table(
-            COLUMNS, lambda row: (row.about, row.finding.topic), id="recovery", empty=(waiting,)
-        )
+        self.rows: Table[RecoveryRow] = Table(COLUMNS, lambda row: (row.about, row.finding.topic), id="recovery")
         super().__init__(session, cluster, self.rows)
 
     @property
@@ -115,16 +123,22 @@ class RecoveryScreen(ClusterBaseScreen):
         row = self.rows.current
         return row.finding.fix or row.finding.says if row else None
 
+    @property
+    def detail_title(self) -> str:
+        """What the selected statement is about."""
+        return self.rows.current.about or "Details" if self.rows.current else "Details"
+
+    @property
+    def problem(self) -> Problem | None:
+        """The selected statement, if it has a fix."""
+        row = self.rows.current
+        return finding_problem(self, row.finding.level.mark, row.finding.fix) if row else None
+
     def on_mount(self) -> None:
         """Read all parts."""
         super().on_mount()
-        self.verdict.draw(lambda _: [tuple(span for part in _PARTS for span in self._summary(part))])
+        self.verdict.draw(self._verdict)
         self.reload()
-
-    def describe(self, width: int) -> Description | None:
-        """The selected statement in full."""
-        row = self.rows.current
-        return (f"{row.about}: {row.finding.topic}", fact_lines(_facts(row.finding), width)) if row else None
 
     def action_refresh(self) -> None:
         """Read all parts again."""
@@ -133,7 +147,7 @@ class RecoveryScreen(ClusterBaseScreen):
     def reload(self) -> None:
         """Read all parts in the background; the old rows stay until then."""
         self._reading = set(_PARTS)
-        self.verdict.refresh()
+        self.verdict.update()
         self.workers.cancel_group(self, "recovery")
         for part in _PARTS:
             self._read(part)
@@ -149,21 +163,29 @@ class RecoveryScreen(ClusterBaseScreen):
         self._reading.discard(part)
         rows = (row for name in _PARTS for row in self._found.get(name, ()))
         self.rows.show(sorted(rows, key=lambda row: list(FindingLevel).index(row.finding.level)))
-        self.verdict.refresh()
+        self.verdict.update()
         self.update_header()
 
-    def _summary(self, part: str) -> Spans:
-        mark = Mark.PENDING if part in self._reading else worst(row.finding for row in self._found[part]).mark
-        return (" ", TextRole.PLAIN), sign(mark), (f" {part}  ", TextRole.PLAIN)
+    def _verdict(self, room: Size) -> list[Spans]:
+        levels = Counter(row.finding.level for row in self.rows.rows.items)
+        level = FindingLevel.worst(levels, FindingLevel.OK)
+        says = ", ".join(f"{levels[each]} {word}" for each, word in _WORDS.items() if levels[each])
+        if self._reading and level is not FindingLevel.BAD:
+            verdict = Mark.PENDING, "reading", "Reading backups, regions, keys and clients"
+        else:
+            verdict = level.mark, _VERDICTS[level], f"{counted(levels.total(), 'check')}: {says}"
+        parts = (
+            (Mark.PENDING if part in self._reading else worst(row.finding for row in self._found[part]).mark, part)
+            for part in _PARTS
+        )
+        return [*verdict_lines(*verdict, room.width), marked(parts)]
 
     def _detail(self, room: Size) -> list[Spans]:
-        row = self.rows.current
-        return fact_lines(_facts(row.finding), room.width) if row else []
-
-
-def _facts(finding: RecoveryFinding) -> Iterator[Fact]:
-    yield finding.level, printable(finding.says)
-    if finding.fix:
-        yield "next", finding.fix
-    for index, name in enumerate(finding.names):
-        yield "" if index else "about", printable(name)
+        if self.rows.current is None:
+            return []
+        found, width = self.rows.current.finding, room.width
+        return [
+            *finding_lines(found.level.mark, _topic(found), capital(found.says), width, fix=fix_title(self.problem)),
+            *command_lines((found.fix,), width),
+            *((heading("About"), *muted_lines(", ".join(found.names), width)) if found.names else ()),
+        ]

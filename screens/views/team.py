@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Sequence
 from datetime import datetime
 from typing import ClassVar
 
@@ -10,13 +10,19 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
+from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.widgets.facts import (
+    error_details,
+    error_lines,
+    section,
+)
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -26,14 +32,12 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.state.shared_locks import TeamLock
 
-UNLOCK = form_command("break_lock", "break the selected lock", "team", "unlock")
+UNLOCK = form_command("break_lock", "break the selected lock", "team", "unlock")._replace(key="ctrl+d")
 VERIFY = form_command("verify_journal", "check the hashes of the journal", "journal", "verify", changes=False)
-OFFLINE = form_command("offline", "allow changes for one hour although S3 fails", "team", "offline")
+OFFLINE = form_command("offline", "work without shared locks for an hour during an S3 outage", "team", "offline")
 ONLINE = form_command("online", "refuse changes again while S3 fails", "team", "online", changes=False)
-_READING: tuple[Spans, ...] = ((sign(Mark.PENDING), (" reading the shared state", TextRole.ACCENT)),)
 _NOT_SHARED: tuple[Spans, ...] = (
-    (("Locks, holds and the journal are on this machine only.", TextRole.STRONG),),
-    (('To share them, set state = "s3://BUCKET/PREFIX" in the context.', TextRole.MUTED),),
+    (('To share locks, holds and the journal, set state = "s3://BUCKET/PREFIX" in the context.', TextRole.MUTED),),
 )
 _NO_LOCKS: tuple[Spans, ...] = ((("No machine holds a lock.", TextRole.STRONG),),)
 
@@ -42,38 +46,28 @@ class TeamScreen(BaseScreen):
     """The locks of all machines."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, UNLOCK, VERIFY, OFFLINE, ONLINE)
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE, UNLOCK)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (UNLOCK, VERIFY, DESCRIBE)
     reload_seconds = 15.0
+    has_verdict = True
+    own: OwnData[Sequence[TeamLock]]
 
     def __init__(self, session: ContextSession) -> None:
         self._status: TeamStatus | None = None
         self._error: HsmctlError | None = None
-        self._at: datetime | None = None
-        self.locks: Table[TeamLock] = Table(self._columns(), lambda lock: lock.target, id="locks", empty=_READING)
+        """Why the shared state cannot be used, though something of it is known."""
+        self.locks: Table[TeamLock] = Table(self._columns(), lambda lock: lock.target, id="locks")
+        self.own = OwnData(self, "the shared state", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, self.locks)
-
-    @property
-    def data_time(self) -> datetime | None:
-        """When the locks were read."""
-        return self._at
 
     @property
     def selected_id(self) -> str | None:
         """The target of the selected lock."""
         return self.locks.current.target if self.locks.current else None
 
-    def on_mount(self) -> None:
-        """Read the shared state."""
-        super().on_mount()
-        self.read()
-
-    def action_refresh(self) -> None:
-        """Read the shared state again."""
-        self.read()
-
-    def reload(self) -> None:
-        """Read the shared state again."""
-        self.read()
+    @property
+    def detail_title(self) -> str:
+        """The same for all locks."""
+        return "Shared state"
 
     def form_values(self, form: Form) -> FieldValues | None:
         """The selected lock."""
@@ -81,38 +75,53 @@ class TeamScreen(BaseScreen):
 
     def describe(self, width: int) -> Description | None:
         """The error, or all details."""
-        return error_details(self._error) if self._error else ("shared state", fact_lines(self._facts(), width))
+        error = self.own.error or self._error
+        return error_details(error) if error else (self.detail_title, self._detail(Size(width, 0)))
 
-    @work(group="team", exclusive=True)
-    async def read(self) -> None:
-        """Read the shared state in the background."""
-        if self.session.connection.context.state is None:
-            self.locks.set_empty_text(_NOT_SHARED)
-            return
-        try:
+    async def _ask(self) -> Sequence[TeamLock]:
+        if self.session.connection.context.state is not None:
             self._status, self._error = await call(lambda: self.session.connection.use(Team).status())
-        except HsmctlError as error:
-            self._status, self._error = None, error
-        self._at = self.session.connection.clock.now()
-        self.locks.set_empty_text(error_lines(self._error, self.size.width) if self._error else _NO_LOCKS)
-        self.locks.show(list(self._status.locks or ()) if self._status else [])
-        self.detail.draw(self._detail)
-        self.update_header()
+        return self._status.locks or () if self._status else ()
+
+    def _listed(self, locks: Sequence[TeamLock]) -> None:
+        self.list_panel.entitle("Locks")
+        known = _NO_LOCKS if self._status else _NOT_SHARED
+        self.locks.set_empty_text(error_lines(self._error, self.locks.size.width) if self._error else known)
+        self.locks.show(locks)
+
+    def _verdict(self, locks: Sequence[TeamLock], width: int) -> list[Spans]:
+        if self._status is None:
+            return verdict_lines(Mark.REPORTED, "local", "Locks, holds and the journal are on this machine only", width)
+        if self._error:
+            why = note_lines(sign(Mark.BAD), error_text(self._error), width) if locks else []
+            return [*verdict_lines(Mark.BAD, "failed", "The shared state cannot be used", width), *why]
+        if expired := sum(each.expired for each in locks):
+            return verdict_lines(Mark.ATTENTION, "warning", f"{counted(expired, 'lock')} expired", width)
+        says = f"{counted(len(locks), 'lock')}, journals of {counted(len(self._status.machines), 'machine')}"
+        return verdict_lines(Mark.REPORTED, "shared", says, width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        return fact_lines(self._facts(), room.width)
-
-    def _facts(self) -> Iterator[Fact]:
         if self._status is None:
-            return
-        if lock := self.locks.current:
-            yield "holder", f"{lock.owner} on {lock.machine}, process {lock.pid}, seen {self._age(lock.renewed_at)} ago"
-            if self._error:
-                yield "error", f"{self._error}; {self._error.hint}"
-        yield from self._status.facts()
-        for each in self._status.machines:
-            last = f", last {self._age(each.last_at)} ago by {each.last_user}" if each.last_at else ""
-            yield "journal", f"{each.machine}: {counted(each.records, 'record')}{last}"
+            return []
+        lock, width = self.locks.current, room.width
+        holder = (
+            [
+                ("Holder", f"{lock.owner} on {lock.machine}, process {lock.pid}"),
+                ("Last seen", f"{self._age(lock.renewed_at)} ago"),
+            ]
+            if lock
+            else []
+        )
+        journals = (
+            (
+                each.machine,
+                counted(each.records, "record")
+                + f", last {self._age(each.last_at)} ago by {each.last_user}" * bool(each.last_at),
+            )
+            for each in self._status.machines
+        )
+        bucket = section("Bucket", self._status.facts(), width)
+        return [*section("Lock", holder, width), *bucket, *section("Journals", journals, width)]
 
     def _age(self, moment: datetime | None) -> str:
         return age(self.session.connection.clock.now(), moment)

@@ -2,43 +2,36 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
-from hsmctl.screens.views.own_data import OwnData
-from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.facts import section, finding_lines, capital
-from hsmctl.screens.state.events import SOURCES, read_events, event_title, event_mark
-from hsmctl.screens.widgets.glyph import SPACE
-from functools import partial
-
 import re
+from collections import Counter
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ALARMS, DESCRIBE, FILTER, HELP, LINE, OPEN, SESSIONS, SINCE, UNTIL
+from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.short_names import listed
-from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.widgets.facts import capital, finding_lines, section
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, shortened
 from hsmctl.status.rules.event_groups import EventGroup, folded, where
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
-from hsmctl.status.timeline import Timelines
 
 _NAME = 15
 """Width of an event's subject."""
@@ -125,7 +118,9 @@ EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
-        draw=lambda line: ((shortened(where([it for it in line.last.on if it[:8] != "cluster-"]), _NAME), TextRole.MUTED),),
+        draw=lambda line: (
+            (shortened(where([it for it in line.last.on if it[:8] != "cluster-"]), _NAME), TextRole.MUTED),
+        ),
         width=_NAME,
         from_width=100,
     ),
@@ -168,7 +163,12 @@ class TimelineScreen(ClusterBaseScreen):
         """The groups that are open."""
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
         self.own = OwnData(
-            self, "CloudTrail, the audit logs and the journal", self._ask, show=self._fill, judge=self._verdict, empty=_NONE
+            self,
+            "CloudTrail, the audit logs and the journal",
+            self._ask,
+            show=self._fill,
+            judge=self._verdict,
+            empty=_NONE,
         )
         super().__init__(session, cluster, self.events)
 
@@ -244,7 +244,9 @@ class TimelineScreen(ClusterBaseScreen):
             self._counts = Counter(each.weight for each in found.happenings)
             self.events.show(list(event_rows([*filter(self._wanted, found.happenings)], self._opened)))
             until = f"{found.until:%m-%d %H:%M}" if self._until else "now"
-            self.list_panel.entitle(f"{'Alarms' if self._alarms else 'Events'} from {found.since:%m-%d %H:%M} to {until} (UTC)")
+            self.list_panel.entitle(
+                f"{'Alarms' if self._alarms else 'Events'} from {found.since:%m-%d %H:%M} to {until} (UTC)"
+            )
             self.verdict.update()
             self.update_header()
 
@@ -265,7 +267,9 @@ class TimelineScreen(ClusterBaseScreen):
         if alarms:
             yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarm: deleted, opened or failed")
         elif found.unread:
-            yield from verdict_lines(Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width)
+            yield from verdict_lines(
+                Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width
+            )
         else:
             says = f"{counted(changes, 'event')}; nothing was deleted, opened or refused"
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")

@@ -2,16 +2,6 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.views.own_data import OwnData
-from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.facts import section, finding_lines, capital
-from hsmctl.screens.widgets.detail import Detail, heading
-from hsmctl.screens.widgets.panel import Panel, Area
-from hsmctl.screens.state.problem import Problem
-from hsmctl.screens.state.command_list import FIX
-from textual.app import ComposeResult
-from hsmctl.host.rules.user import Trouble, FULL, APPLIANCE
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -19,18 +9,21 @@ from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
-from hsmctl.screens.state.command_list import COPY, DESCRIBE, FILTER, HELP, LINE, SYNC
+from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
-from hsmctl.screens.widgets.detail import fact_lines, note_lines, side_by_side
-from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
+from hsmctl.screens.widgets.detail import Detail, heading
+from hsmctl.screens.widgets.facts import Fact, capital, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
-from textual import work
+from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.access.approval_signing import ApprovalSigner
@@ -43,7 +36,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, largest
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
 
 SOON = timedelta(minutes=2)
 """Time left from which the countdown is red."""
@@ -302,7 +295,9 @@ class UserScreen(ClusterBaseScreen):
         lines: list[Spans] = []
         for index, trouble in enumerate(user.troubles):
             brief, effect = _TROUBLES[trouble]
-            fix = {Trouble.LOCKED: "Unlock", Trouble.QUORUM: "Register again", Trouble.UNKNOWN: ""}.get(trouble, "Repair")
+            fix = {Trouble.LOCKED: "Unlock", Trouble.QUORUM: "Register again", Trouble.UNKNOWN: ""}.get(
+                trouble, "Repair"
+            )
             lines += finding_lines(_mark(user), capital(brief), effect, room.width, fix="" if index else fix)
         return [*lines, *section("", _facts(user), room.width)]
 
@@ -330,7 +325,11 @@ def _verdict(people: UserListing, width: int) -> list[Spans]:
         verdict = Mark.PARTIAL, "incomplete", "The users agree on the connected HSMs"
     else:
         verdict = Mark.REPORTED, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
-    return verdict_lines(*verdict, width, source) if width >= 116 else [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
+    return (
+        verdict_lines(*verdict, width, source)
+        if width >= 116
+        else [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
+    )
 
 
 def _mark(user: HsmUser) -> Mark:
@@ -338,7 +337,12 @@ def _mark(user: HsmUser) -> Mark:
 
 
 def _facts(user: HsmUser) -> Iterator[Fact]:
-    yield "Role", "Belongs to CloudHSM, which synchronizes keys with it." if user.name == APPLIANCE else _ROLES.get(user.role, user.role)
+    yield (
+        "Role",
+        "Belongs to CloudHSM, which synchronizes keys with it."
+        if user.name == APPLIANCE
+        else _ROLES.get(user.role, user.role),
+    )
     yield "Locked", _locked(user)
     yield "MFA", user.mfa or "off"
     yield "Approver", user.quorum or "no"

@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.widgets.detail import fact_lines, heading, BLOCK
-from hsmctl.screens.widgets.glyph import keycap, role, SPACE
-from hsmctl.base.marks import Tone
 import re
-
 from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
@@ -14,12 +10,13 @@ from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import wrap_spans
-from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
+from hsmctl.screens.widgets.tinted import tinted
 
 from hsmctl.aws.cluster import Certificates, Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import instant
 
 Fact = tuple[str, str]
@@ -47,12 +44,19 @@ def muted_lines(text: str, width: int, margin: int = 1) -> list[Spans]:
 
 def finding_lines(mark: Mark, title: str, says: str, width: int, *, fix: str = "", note: str = "") -> list[Spans]:
     """Show a finding as a block: what is wrong, why it matters, and what `f` does about it."""
-    lines = [*wrap_spans((sign(mark), SPACE, (title, TextRole.STRONG)), width - 1)]
-    lines += wrap_spans((("  ", TextRole.PLAIN), (says, TextRole.PLAIN)), width - 1) if says else ()
+    lines = [*wrap_spans((sign(mark), SPACE, (title, TextRole.STRONG)), width - 3)]
+    lines += wrap_spans((("  ", TextRole.PLAIN), (says, TextRole.PLAIN)), width - 3) if says else ()
     if fix or note:
         lines.append((("  ", TextRole.PLAIN), *(keycap("f", fix) if fix else ()), (note, TextRole.MUTED)))
-    edge = (BLOCK, role(mark)) if mark.tone in (Tone.BAD, Tone.WARN) else SPACE
-    return [*((edge, *line) for line in lines), ()]
+    lines = [(SPACE, SPACE, *line) for line in lines]
+    tone = {Tone.BAD: TextRole.BAD, Tone.WARN: TextRole.WARN}.get(mark.tone)
+    return [*(tinted(lines, tone) if tone else lines), ()]
+
+
+def command_lines(commands: Iterable[str], width: int) -> list[Spans]:
+    """Show the section with the next steps; nothing if there is none."""
+    lines = [line for each in commands if each for line in wrap_spans((SPACE, (each, TextRole.ACCENT)), width)]
+    return [heading("Next"), *lines, ()] if lines else []
 
 
 def marked(parts: Iterable[tuple[Mark, str]]) -> Spans:

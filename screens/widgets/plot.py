@@ -8,14 +8,10 @@ from math import ceil
 
 from hsmctl.screens.widgets.column import merge_spans
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
-from textual.geometry import Size
 
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.text_format import age
 
-_BLOCKS = " ▁▂▃▄▅▆▇█"
-_AXIS = 8
-"""Width of the labels beside a plot."""
+_BLOCKS = "▁▂▃▄▅▆▇█"
 Bars = Sequence[float | None]
 """A value for each column; None where nothing was measured."""
 
@@ -40,29 +36,17 @@ def _scale(bars: Bars, *, alarm: bool) -> tuple[float, float]:
     return (low, high) if low < high else (0, 2 * high or 1)
 
 
-def bar_lines(bars: Bars, height: int, *, alarm: bool = False) -> list[Spans]:
-    """Draw bars; a dot stands for no value, never for 0. With `alarm`, every value above 0 is a problem."""
+def bar_line(bars: Bars, *, alarm: bool = False) -> Spans:
+    """Draw bars in a line; a dot stands for no value, never for 0. With `alarm`, every value above 0 is a problem."""
     low, high = _scale(bars, alarm=alarm)
 
-    def cell(value: float | None, row: int) -> Span:
+    def cell(value: float | None) -> Span:
         if value is None:
-            return " " if row else "·", TextRole.MUTED
-        eighths = 1 + round((value - low) / (high - low) * (8 * height - 1))
+            return "·", TextRole.LINE
         its = (TextRole.BAD if value else TextRole.GOOD) if alarm else TextRole.PLOT
-        return _BLOCKS[max(0, min(8, eighths - 8 * row))], its
+        return _BLOCKS[round((value - low) / (high - low) * 7)], its
 
-    return [tuple(merge_spans(cell(value, row) for value in bars)) for row in reversed(range(height))]
-
-
-def plot_lines(samples: Sequence[Sample], since: datetime, until: datetime, room: Size, *, alarm: bool) -> list[Spans]:
-    """Draw bars with the values at the left and the times below."""
-    width, height = room.width - _AXIS - 2, room.height - 1
-    bars = over_time(samples, since, until, width)
-    low, high = _scale(bars, alarm=alarm)
-    labels = [f"{high:,.0f} ┤", *["│"] * (height - 2), f"{low:,.0f} ┤"]
-    drawn = zip(labels, bar_lines(bars, height, alarm=alarm), strict=True)
-    times = f"{'':{_AXIS}}{age(until, since) + ' ago':<{max(0, width - 3)}}now"
-    return [*(((label.rjust(_AXIS), TextRole.MUTED), *line) for label, line in drawn), ((times, TextRole.MUTED),)]
+    return tuple(merge_spans(map(cell, bars)))
 
 
 def gauge(part: float, width: int, its: TextRole) -> Spans:

@@ -1,0 +1,64 @@
+"""A panel with the plot of one measure over time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.detail import Detail, note_lines
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.panel import Panel
+from hsmctl.screens.widgets.plot import over_time
+from textual.geometry import Size
+from textual.widgets import Sparkline
+
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age
+
+_COLUMNS = 480
+"""Number of values given to the plot; more than any terminal has room for."""
+
+
+class MeasurePanel(Panel):
+    """The newest value, a Sparkline, and a time axis. Sparkline has no gaps, so the axis has a dot for each."""
+
+    def __init__(self, title: str, *, id: str) -> None:
+        self._head, self._plot, self._axis = (
+            Detail(classes="head"),
+            Sparkline(summary_function=max),
+            Detail(classes="axis"),
+        )
+        super().__init__(title, self._head, self._plot, self._axis, note="CloudWatch", id=id)
+        self.show_words(Mark.PENDING, "Reading")
+
+    def show_words(self, mark: Mark, why: str) -> None:
+        """Say why there is no plot."""
+        self._plot.visible = False
+        self._head.draw(lambda room: note_lines(sign(mark), why, room.width))
+        self._axis.show([])
+
+    def show(self, samples: Sequence[Sample], since: datetime, until: datetime, beside: str = "") -> None:
+        """Plot the values of a period. The plot begins below the lowest, so that a single key makes a step."""
+        if not samples:
+            self.show_words(Mark.UNPROVEN, "No value in this period")
+            return
+        low, high = min(each.value for each in samples), max(each.value for each in samples)
+        floor = max(0.0, low - (high - low) / 2) if low < high else 0.0
+        bars = over_time(samples, since, until, _COLUMNS)
+        self._plot.visible = high > 0
+        self._plot.data = [floor, *(floor if value is None else value for value in bars)]
+        latest = (
+            (f" {samples[-1].value:,.0f}", TextRole.STRONG),
+            (f" at {samples[-1].at:%H:%M}{beside}", TextRole.PLAIN),
+        )
+        span = f"{low:,.0f} to {high:,.0f}" if low < high else "constant"
+        self._head.draw(lambda room: [apart(latest, ((span, TextRole.MUTED),), room.width)])
+
+        def axis(room: Size) -> list[Spans]:
+            line = "".join("·" if each is None else "─" for each in over_time(samples, since, until, room.width - 1))
+            ends = (f" {age(until, since)} ago", TextRole.MUTED), ("   · no value" * ("·" in line), TextRole.MUTED)
+            return [(SPACE, (line, TextRole.MUTED)), apart(ends, (("now", TextRole.MUTED),), room.width)]
+
+        self._axis.draw(axis)
