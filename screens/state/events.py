@@ -11,10 +11,12 @@ from typing import Any
 
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.base.pem import from_hex
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
+from hsmctl.token.rules.key import text
 
 SOURCES = {
     EventSource.NETWORK: "CloudTrail",
@@ -119,7 +121,7 @@ def _new_keys(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator
                 at=datetime.fromisoformat(str(record["at"])),
                 source=EventSource.JOURNAL,
                 what="key-generated",
-                says=f"key {record.get('label')} generated",
+                says=f"key {text(from_hex(str(record.get('label'))) or b'without a label')} generated",
                 who=str(record.get("sudo_user") or record.get("os_user") or ""),
                 on=(cluster_id,),
             )

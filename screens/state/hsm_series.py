@@ -78,9 +78,7 @@ def _read(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], sinc
         samples = [Sample(one.at, limits(cluster.hsm_type).users - one.value) for one in samples]
     samples.sort(key=lambda one: (one.at, one.value))
     unpublished = name == "temperature" and cluster.hsm_type != HSM1  # user guide, hsm-metrics-cw
-    return HsmSeries(
-        name, samples, absent=f"not published by {cluster.hsm_type}" if unpublished else "no value in this period"
-    )
+    return HsmSeries(name, samples, absent="not published" if unpublished else "no value in this period")
 
 
 def _failures(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[Sample]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from datetime import datetime, timedelta
+from collections.abc import Iterator, Sequence
+from datetime import date, datetime, timedelta
 from functools import partial
+from itertools import groupby
 from typing import ClassVar
 
-from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_problems import finding_mark
 from hsmctl.screens.state.cluster_verdict import problem_word
@@ -20,11 +20,13 @@ from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.problem_panel import sentence
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import heading
+from hsmctl.screens.widgets.detail import Detail, heading
 from hsmctl.screens.widgets.facts import marked, muted_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
+from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
 from textual import work
+from textual.app import ComposeResult
 from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
@@ -32,6 +34,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant
+from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
 from hsmctl.connection import Connection
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.posture.rules.facts import BackupCopies
@@ -70,6 +73,7 @@ class BackupsScreen(ClusterBaseScreen):
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._copies: BackupCopies | None = None
         self._drills: Sequence[PastDrill] = ()
+        self._calendar = Detail()
         self.backups: Table[Backup] = Table(self._columns(), lambda it: it.backup_id, id="backups")
         self.own = OwnData(self, "the backups", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
         super().__init__(session, cluster, self.backups)
@@ -78,6 +82,11 @@ class BackupsScreen(ClusterBaseScreen):
     def selected_id(self) -> str | None:
         """The id of the selected backup."""
         return self.backups.current.backup_id if self.backups.current else None
+
+    def body(self) -> ComposeResult:
+        """The verdict, the list with its details, and the calendar."""
+        yield from super().body()
+        yield Panel("Days with a backup", self._calendar, note="■ ready   · none", id="calendar", classes="fitted")
 
     def action_refresh(self) -> None:
         """Read the backups again, and the status that judges them."""
@@ -91,6 +100,7 @@ class BackupsScreen(ClusterBaseScreen):
 
     def _listed(self, backups: Sequence[Backup]) -> None:
         self.backups.show(backups)
+        self._calendar.show(list(_calendar_lines(backups, self.session.connection.clock.now().date())))
         self._read_copies()
 
     @work(group="copies", exclusive=True)
@@ -218,6 +228,24 @@ class BackupsScreen(ClusterBaseScreen):
             TableColumn(heading=("EXPIRES",), text=self._expires, role=TextRole.MUTED, width=10),
             TableColumn(heading=("COPIES",), text=copied, width=9, grows=True),
             TableColumn(heading=("TEST",), text=tested, width=6),
+        )
+
+
+def _calendar_lines(backups: Sequence[Backup], today: date) -> Iterator[Spans]:
+    """Show a line for this month and the three before, with a sign for each day."""
+    made = {each.created.date() for each in backups if each.created and each.state is BackupState.READY}
+    first = (today.replace(day=1) - timedelta(days=80)).replace(day=1)
+    yield (
+        (
+            " " * 9 + "".join(f"{day:>2} " if day % 5 == 0 or day == 1 else "   " for day in range(1, 32)),
+            TextRole.MUTED,
+        ),
+    )
+    days = (first + timedelta(days=count) for count in range((today - first).days + 1))
+    for month, its in groupby(days, key=lambda day: f" {day:%b %Y}"):
+        yield (
+            (month, TextRole.MUTED),
+            *((" ■ ", TextRole.GOOD) if day in made else (" · ", TextRole.LINE) for day in its),
         )
 
 

@@ -37,7 +37,10 @@ def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -
 
 def hsm_description(cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int) -> list[Spans]:
     """Show what is wrong with an HSM and what to do, then AWS's description."""
-    return [*hsm_findings(cluster, hsm.hsm_id, fleet, width), *section("", hsm_facts(hsm), width)]
+    return [
+        *hsm_findings(cluster, hsm.hsm_id, fleet, width),
+        *section("", (each for each in hsm_facts(hsm) if each[0] != "ID"), width),
+    ]
 
 
 def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:

@@ -353,8 +353,8 @@ class KeyScreen(ClusterBaseScreen):
         if rows.differing:
             verdict = Mark.BAD, "not in sync", f"{counted(rows.differing, 'key')} not the same on every HSM"
         elif failed or warned:
-            says = f"Lint found problems in {counted(failed + warned, 'key')}"
-            verdict = (Mark.BAD, "failed", says) if failed else (Mark.ATTENTION, "warning", says)
+            says = f"{counted(failed + warned, 'key')} did not pass the rules for keys"
+            verdict = Mark.BAD if failed else Mark.ATTENTION, "lint", says
         elif unchecked and self.fleet.check(self.cluster).running:
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
@@ -383,7 +383,7 @@ class KeyScreen(ClusterBaseScreen):
             no_report = "Asking cloudhsm-cli" if self._reported_in is not None else ""
         else:
             no_report = "Unknown: cloudhsm-cli has no single report of it" if row.key.key_type else ""
-        checked = f"checked {at:%H:%M} UTC" if at else ""
+        checked = f"{at:%H:%M} UTC" if at else ""
         return key_lines(row, room.width, checked=checked, no_report=no_report)
 
 

@@ -47,7 +47,7 @@ class MeasurePanel(Panel):
         low, high = min(each.value for each in samples), max(each.value for each in samples)
         floor = max(0.0, low - (high - low) / 2) if low < high else 0.0
         bars = over_time(samples, since, until, _COLUMNS)
-        self._plot.visible = high > 0
+        self._plot.visible = True
         self._plot.data = [floor, *(floor if value is None else value for value in bars)]
         latest = (
             (f" {samples[-1].value:,.0f}", TextRole.STRONG),

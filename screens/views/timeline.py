@@ -68,7 +68,8 @@ class TimelineRow:
     def what(self) -> str:
         """What happened."""
         if self.several:
-            return f"{event_title(self.last) if self.last.failed else capital(self.fold.kind)} ({len(self.fold.members):,} times)"
+            kind = event_title(self.last) if self.last.failed else capital(self.fold.kind)
+            return f"{kind} ({len(self.fold.members):,} times)"
         return event_title(self.last)
 
 

@@ -5,24 +5,29 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
+from itertools import groupby, islice
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.events import event_mark, event_title
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_details import change_lines
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.own_data import OwnData
+from hsmctl.screens.views.recent_events import read_recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
-from hsmctl.screens.widgets.detail import Detail, heading
+from hsmctl.screens.widgets.detail import Detail, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, capital, finding_lines, section
-from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
+from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
 
@@ -37,6 +42,7 @@ from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, largest
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
+from hsmctl.status.rules.timeline import EventSource, Timeline
 
 SOON = timedelta(minutes=2)
 """Time left from which the countdown is red."""
@@ -82,7 +88,7 @@ def _first_step(approvers: Sequence[str]) -> tuple[str, TextRole]:
 def token_lines(tokens: Sequence[QuorumToken] | None, told_at: datetime, now: datetime) -> Iterator[Spans]:
     """Show each open token: its purpose, its approvals, and the time left."""
     if tokens is None:
-        yield (" Open              ", TextRole.MUTED), ("unknown: the cluster does not list them", TextRole.MUTED)
+        yield (" Open              ", TextRole.MUTED), ("not listed by the cluster", TextRole.MUTED)
     for token in tokens or ():
         life = timedelta(seconds=token.seconds) if token.seconds is not None else TOKEN_LIFE
         words = f" {token.service} for {token.user}  {_dots(token.approvals or 0, token.required or 0)}  "
@@ -161,6 +167,18 @@ _TROUBLES = {
     Trouble.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
 }
 """Each problem in a few words, and its effect."""
+_USER_OPCODES = frozenset(
+    {
+        "CN_LOGIN",
+        "CN_CREATE_USER",
+        "CN_CREATE_CO",
+        "CN_DELETE_USER",
+        "CN_CHANGE_PSWD",
+        "CN_SET_M_VALUE",
+        "CN_APPROVE_TOKEN",
+    }
+)
+_TITLE = 44
 _ROLES = {
     "admin": "Creates users and sets passwords and quorum values. Cannot use keys.",
     "crypto-user": "Creates, uses and shares keys. Cannot manage users.",
@@ -188,7 +206,7 @@ class UserScreen(ClusterBaseScreen):
         self._bundle_path = ""
         self._bundle: ApprovalBundle | None = None
         """What that file asks approval for."""
-        self._quorum = Detail()
+        self._quorum, self._activity = Detail(), Detail()
         self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users")
         self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=_verdict)
         super().__init__(session, cluster, self.users)
@@ -224,6 +242,7 @@ class UserScreen(ClusterBaseScreen):
         self._quorum.draw(lambda room: [part for line in self._quorum_part() for part in wrap_spans(line, room.width)])
         yield from (self.verdict, self.list_panel)
         yield Area(self.detail_panel, Panel("Quorum", self._quorum, id="quorum"), id="below")
+        yield Panel("Logins and changes of users, last 24 h (UTC)", self._activity, note="audit log", id="activity")
 
     def update_header(self) -> None:
         """Update the progress of changes and the countdown of open approvals."""
@@ -287,6 +306,16 @@ class UserScreen(ClusterBaseScreen):
 
     def _listed(self, people: UserListing) -> None:
         self.users.show(sorted(people.users.users, key=lambda user: (user.sound, user.role, user.name)))
+        if self.has_class("-tall"):
+            self._read_activity()
+
+    @work(group="activity", exclusive=True)
+    async def _read_activity(self) -> None:
+        read = partial(read_recent_events, self.session.connection, self.cluster.cluster_id)
+        try:
+            self._activity.draw(partial(_activity_lines, await call(read, seconds=USER_SECONDS)))
+        except HsmctlError as error:
+            self._activity.draw(partial(_unread_lines, str(error)))
 
     def _detail(self, room: Size) -> list[Spans]:
         user = self.users.current
@@ -330,6 +359,27 @@ def _verdict(people: UserListing, width: int) -> list[Spans]:
         if width >= 116
         else [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
     )
+
+
+def _activity_lines(timeline: Timeline, room: Size) -> Iterator[Spans]:
+    """Show the newest events about users; a series of equal ones takes one line."""
+    if unread := next((each for each in timeline.unread if each.source is EventSource.AUDIT), None):
+        yield from _unread_lines(str(unread.error or unread.remark), room)
+    events = (each for each in reversed(timeline.happenings) if each.what in _USER_OPCODES)
+    for (title, who), same in islice(groupby(events, key=lambda each: (event_title(each), each.who)), room.height):
+        newest, *older = same
+        mark, times = event_mark(newest), f" ({len(older) + 1:,} times)" if older else ""
+        what = f" {title}{times}".ljust(_TITLE), TextRole.PLAIN
+        yield (
+            (f" {newest.at:%m-%d %H:%M} ", TextRole.MUTED),
+            sign(mark) if mark else SPACE,
+            what,
+            (f" {who}", TextRole.PLAIN),
+        )
+
+
+def _unread_lines(why: str, room: Size) -> list[Spans]:
+    return note_lines(sign(Mark.UNREADABLE), f"Could not read the audit log: {why}", room.width)
 
 
 def _mark(user: HsmUser) -> Mark:
