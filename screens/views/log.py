@@ -23,7 +23,9 @@ from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
+from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import age, counted, instant
+from hsmctl.token.rules.key import text
 
 _CHAIN = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")
 """Fields that the table already shows, or that say nothing to an operator."""
@@ -31,6 +33,8 @@ _INNER = ("number", "action", "before")
 """Fields of a step that its description already contains."""
 _AMISS = ("-refused", "-failed", "-hindered")
 """Endings of record kinds that mean a failure."""
+_HEX_LABELS = ("key-generated", "key-not-generated", "key-generate-unknown")
+"""Kinds of records that hold a label as hexadecimal bytes."""
 _NONE: tuple[Spans, ...] = (
     (("Nothing was changed from this machine yet.", TextRole.STRONG),),
     (("The journal records every change before it happens, and every refused login.", TextRole.MUTED),),
@@ -195,7 +199,9 @@ def _records(lines: Iterable[Mapping[str, Any]]) -> list[Record]:
         operation = str(fields.get("operation") or "")
         if fields.get("kind") == "operation-started":
             begun[operation] = fields
-        found.append(Record(number=number, fields=fields, started=begun.get(operation, {})))
+        label = from_hex(str(fields.get("label", ""))) if fields.get("kind") in _HEX_LABELS else b""
+        shown = {**fields, "label": text(label)} if label else fields
+        found.append(Record(number=number, fields=shown, started=begun.get(operation, {})))
     return found
 
 

@@ -37,7 +37,7 @@ from hsmctl.posture.rules.observation import PostureOutcome
 
 SECONDS = 60.0
 """Time limit for the check."""
-_WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed"}
+_WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", PostureOutcome.NOT_APPLICABLE: "n/a"}
 _SEVERE = (Severity.CRITICAL, Severity.HIGH)
 
 
@@ -61,7 +61,7 @@ def _outcome(result: PostureResult) -> Spans:
 
 
 def _seen(result: PostureResult) -> str:
-    return "; ".join(each.says for each in result.observations if each.outcome is result.outcome)
+    return "; ".join(each.says for each in result.observations if each.outcome is result.outcome) or result.rule.says
 
 
 _ORDER = {outcome: index for index, outcome in enumerate(PostureOutcome)}
@@ -75,8 +75,10 @@ COLUMNS: tuple[TableColumn[PostureResult], ...] = (
         width=10,
         grows=True,
     ),
-    TableColumn(heading=("REQUIREMENT",), text=lambda each: capital(each.rule.says), width=30, fills=True),
-    TableColumn(heading=("SEEN",), text=_seen, role=TextRole.MUTED, width=50, from_width=150),
+    TableColumn(heading=("SEEN",), text=_seen, width=30, fills=True),
+    TableColumn(
+        heading=("REQUIREMENT",), text=lambda each: each.rule.says, role=TextRole.MUTED, width=50, from_width=120
+    ),
 )
 
 
@@ -121,7 +123,7 @@ class PostureScreen(ClusterBaseScreen):
         if found is None:
             return []
         open_ = found.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
-        title = f"{capital(_WORDS.get(found.outcome, found.outcome))}: {found.rule.says}"
+        title = f"Required: {found.rule.says}" if open_ else capital(found.rule.says)
         why = f"{capital(found.rule.why)}." if open_ else ""
         lines = [*finding_lines(mark_of(found), title, why, width, fix=fix_title(self.problem)), heading("Seen")]
         for each in found.observations:
