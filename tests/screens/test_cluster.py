@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from support.screens.stage import opened
 from support.status.timeline_world import event
-from support.world import CLUSTER, HSMS, World, three_hsms
+from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable
@@ -19,8 +19,8 @@ async def test_certificates_are_chains_and_backups_have_their_age() -> None:
     async with opened(world, size=(200, 60)) as stage:
         await stage.press("2")
         await stage.sees_line("AWS", "✓ HSM ─ ✓ AWS hardware ─ AWS root")
-        await stage.sees_line("vendor", "✓ HSM ─ ✓ manufacturer hardware ─ manufacturer root")
-        await stage.sees_line("yours", "✓ cluster ─ customer CA")
+        await stage.sees_line("Vendor", "✓ HSM ─ ✓ manufacturer hardware ─ manufacturer root")
+        await stage.sees_line("Yours", "✓ cluster ─ customer CA")
         await stage.press("7")
         await stage.sees_line("✓ backup-q2w3e4r5t6y", "ready", "4 h")
 
@@ -31,7 +31,7 @@ async def test_a_cluster_that_is_not_claimed_shows_what_is_to_be_signed() -> Non
     world.plane.held = {CLUSTER: unclaimed}
     async with opened(world, size=(200, 60)) as stage:
         await stage.press("2")
-        await stage.sees_line("yours", "✓ signing request ─ customer CA")
+        await stage.sees_line("Yours", "✓ signing request ─ customer CA")
 
 
 async def test_what_happened_lately_stands_at_the_cluster_with_what_could_not_be_read() -> None:
@@ -50,3 +50,13 @@ async def test_the_selected_backup_fills_in_the_form() -> None:
         await stage.press("7")
         await stage.pilot.press("plus")
         await stage.sees_line("backup copy", "backup-q2w3e4r5t6y")
+
+
+async def test_a_backup_that_failed_its_restore_test_is_marked() -> None:
+    world, at = World(), NOW.isoformat()
+    result = {"cluster_id": CLUSTER, "backup_id": "backup-q2w3e4r5t6y", "backup_at": at, "at": at}
+    world.journal.append("backup-drill", {"result": {**result, "verdict": "failed", "says": "1 key is missing"}})
+    async with opened(world, size=(120, 40)) as stage:
+        await stage.press("7")
+        await stage.sees_line("× backup-q2w3e4r5t6y", "failed")
+        await stage.sees("× Restore test failed", "1 key is missing")

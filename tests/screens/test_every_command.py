@@ -108,8 +108,10 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "evidence": ("", ".json"),
     },
     "key": {
-        "mark": ("", "• 1 marked"),
-        "mark_all": ("", "• 5 marked"),
+        "mark": ("", "1 marked"),
+        "use": ("", "Use db-kek-00"),
+        "check": ("", _checked),
+        "mark_all": ("", "5 marked"),
         **{each.name: ("", f"─ {' '.join(each.form)} ─") for each in KEYS if each.form},
     },
     "net": {
@@ -141,10 +143,10 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "install_ca": ("", "client install-ca"),
     },
     "timeline": {
-        "since": ("1h", "from 2026-11-23 01:1"),
-        "until": ("2026-11-23T02:08", "to 2026-11-23 02:08"),
+        "since": ("1h", "from 11-23 01:1"),
+        "until": ("2026-11-23T02:08", "to 11-23 02:08"),
         "sessions": ("", "crypto_user"),
-        "alarms": ("", "alarms only"),
+        "alarms": ("", "Alarms from"),
     },
     "kms": {each.name: ("", f"─ {' '.join(each.form)} ─") for each in KMS_FORMS},
     "posture": {},

@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
+import pytest
+from hsmctl.screens.state.key_rows import key_rows, list_keys
+from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.views.key_details import key_lines
 from support.screens.stage import opened
-from support.world import HSMS, World, aes
+from support.world import CLUSTER, HSMS, World, aes, made_keys, three_hsms
 from textual.events import Paste
 
+from hsmctl.app import forms
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.rules.sharing import reports_of
+from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
+from hsmctl.token.rules.key import KeyKind, KeySpec
 
 NASTY = "[/x] [red]no[/red]"
 
@@ -33,7 +46,7 @@ async def test_the_browser_says_who_saw_what_where() -> None:
     world.tokens.hidden = 7
     async with opened(world) as stage:
         await stage.press("K")
-        await stage.sees(f"5 of 12 objects as crypto_user on {HSMS[0]}")
+        await stage.sees("Keys visible to crypto_user", f"5 of 12 objects listed on {HSMS[0]}")
         await stage.sees("db-kek-000")
 
 
@@ -77,3 +90,71 @@ async def test_nothing_readable_teaches_why() -> None:
         await stage.sees("hsmctl lab status")
         await stage.press("enter")
         await stage.sees("next")
+
+
+async def test_a_pair_is_one_row_and_is_deleted_as_a_whole() -> None:
+    pair = made_keys(KeySpec(kind=KeyKind.RSA, size="2048", label=b"tls", key_id=b"1"))
+    async with opened(World(pair), size=(120, 40)) as stage:
+        await stage.press("K")
+        await stage.sees_line("✓ tls", "RSA-2048", "pair", "sign", "on all 3 HSMs")
+        await stage.sees("1 pair", "Key pair")
+        values = stage.app.current_screen.form_values
+        assert len(values(forms.form(("key", "delete")))["keys"]) == 2
+        assert "type=private" in values(forms.form(("key", "rotate")))["key"][0]
+        await stage.press("U")
+        await stage.sees("Use tls", "sign a file")
+        assert "encrypt a file" not in stage.text
+
+
+async def test_the_worst_key_is_first_and_f_opens_its_fix() -> None:
+    world = World([aes("a-fine"), aes("b-loose", extractable=True), aes("c-lost")])
+    world.tokens.held[HSMS[1]].pop()
+    async with opened(world, size=(120, 40)) as stage:
+        await stage.press("K")
+        await stage.sees("NOT IN SYNC", "1 passed")
+        screen = stage.app.current_screen
+        assert [row.status for row in screen.table.rows.items] == ["not on every HSM", "extractable", "on all 3 HSMs"]
+        await stage.press("f")
+        await stage.shows("sync")
+        await stage.enter("arm")
+        await stage.press("K", "j")
+        await stage.sees("This key is extractable", "Make it non-extractable")
+
+
+@pytest.mark.parametrize(
+    ("coverage", "connected", "status"),
+    [
+        ("full", 3, "on all 3 HSMs"),
+        ("full", 2, "unknown on some HSMs"),
+        ("full", None, "sync not checked"),
+        ("inconsistent", 3, "not on every HSM"),
+        ("inconsistent", None, "not on every HSM"),
+    ],
+)
+def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(coverage, connected, status) -> None:
+    key, world = aes("kek"), World([])
+    world.tokens.held |= {"other": [], "own": [key]}
+    tokens = (
+        TokenEntry(name="other", module="/p", cluster="cluster-z"),
+        TokenEntry(name="own", module="/p", cluster=CLUSTER),
+    )
+    connection = world.hsmctl(
+        Context(name="prod", tokens=tokens, user="crypto_user", password=Source(SourceKind.PROMPT))
+    )
+    reported = ReportedKey(
+        reference="0x1c",
+        label="kek",
+        object_class="secret-key",
+        coverage=coverage,
+        attributes={"id": key.identity.key_id.hex()},
+        owners={"ops": "full"},
+        shared={"pay": "full"},
+    )
+    evidence = ClusterEvidence(cluster_id=CLUSTER, active=tuple(HSMS), connected=connected, keys=(reported,))
+    report = CoverageReport(evidence=evidence, findings=(), verdict=CoverageVerdict.UNKNOWN, scope="", full_scope=False)
+    check = SyncCheck(coverage=report if connected else None)
+    listing = list_keys(connection, three_hsms(), check)
+    (row,) = key_rows(connection, three_hsms(), listing, check, reports_of([reported])).rows
+    assert (listing.replica.name, row.status) == ("own", status)
+    words = " ".join(text for line in key_lines(row, 50, checked="", no_report="") for text, _ in line).split()
+    assert {"ops", "pay", "0x1c"} <= set(words)

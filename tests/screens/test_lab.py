@@ -27,7 +27,7 @@ async def test_a_fault_is_injected_at_the_hsm_under_the_cursor_and_cleared() -> 
         await stage.settle()
         assert [(fault.name, fault.hsm) for fault in world.faults.known] == [("node-frozen", HSMS[1])]
         await stage.sees_line("node-frozen", HSMS[1])
-        await stage.sees("ACTIVE FAULTS 1")
+        await stage.sees("1 fault injected")
         await stage.enter("clear all")
         await stage.settle()
         assert world.faults.known == []
@@ -44,7 +44,7 @@ async def test_the_lab_is_drawn_zone_by_zone_with_what_is_wrong_where_it_is_wron
         assert [("┬ az a" in rows[0]), ("├ az b" in rows[1]), ("└ az c" in rows[2])] == [True, True, True]
         assert "× same-vpc net-group" in rows[0]
         assert f"× {HSMS[2]} dead" in rows[2]
-        await stage.sees("FAULTS YOU CAN INJECT")
+        await stage.sees("i injects one")
 
 
 async def test_a_fault_about_a_key_takes_its_label() -> None:
@@ -86,10 +86,10 @@ async def test_the_journal_is_shown_newest_first() -> None:
     world.journal.append("key-generated", {"label": "[/x]", "caller": "arn:aws:iam::1:user/bob"})
     async with opened(world, size=(100, 30)) as stage:
         await stage.press("l")
-        rows = [line for line in stage.text.splitlines() if "login-refused" in line or "key-generated" in line]
+        rows = [line for line in stage.text.splitlines() if "Login refused" in line or "Key generated" in line]
         assert "[/x]" in rows[0]
         assert "bob" in rows[0]
         assert "ann" in rows[1]
-        assert ["10 min" in rows[1], "× login-refused" in rows[1]] == [True, True]
+        assert ["10 min" in rows[1], "× Login refused" in rows[1]] == [True, True]
         await stage.press("down", "d")
         await stage.sees("record 1: login-refused")

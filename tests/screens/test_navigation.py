@@ -15,7 +15,7 @@ from hsmctl.screens.state.hints import UI_NAMES, ui_hint
 from hsmctl.screens.views.command_form import typed_values
 from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.plot import bar_lines, over_time
+from hsmctl.screens.widgets.plot import bar_line, over_time
 from support.screens.stage import NEVER, opened, staged
 from support.status.timeline_world import logged
 from support.world import CLUSTER, HSMS, NOW, World, aes
@@ -139,7 +139,7 @@ def test_hints_name_commands_that_exist():
 
 def test_a_plot_keeps_peaks_and_shows_no_missing_value_as_zero():
     samples = [Sample(NOW + timedelta(minutes=minute), value) for minute, value in ((0, 9), (1, 2), (5, 0))]
-    (line,) = bar_lines(over_time(samples, NOW, NOW + timedelta(minutes=6), 3), 1)
+    line = bar_line(over_time(samples, NOW, NOW + timedelta(minutes=6), 3))
     assert "".join(text for text, _ in line) == "█·▁"
 
 

@@ -14,7 +14,7 @@ async def test_broken_rules_are_first_with_why_and_the_next_step() -> None:
     world.account.policies["user/dev"] = (PolicyStatement(allows=True, actions=("*",)),)
     async with opened(world, size=(140, 50)) as stage:
         await stage.press("A")
-        await stage.sees("rules broken", "IA-04", "nobody can delete clusters, HSMs or backups")
+        await stage.sees("× FAILED", "IA-04", "user/dev can destroy")
         await stage.press("slash", *"IA-04", "enter", "d")
         await stage.sees("user/dev can destroy", "one stolen session", "DeleteBackup-needs-mfa")
 

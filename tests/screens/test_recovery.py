@@ -9,8 +9,8 @@ async def test_all_parts_are_shown_with_the_next_step():
     world.clients.hosts["app1"] = ("127.16.1.10",)
     async with opened(world, size=(140, 50)) as stage:
         await stage.press("R")
-        await stage.sees("5 of 16,666", "× backups and takeover", "× loss of a zone")
-        await stage.sees_line("without 1a", "client app1", "new processes cannot connect")
+        await stage.sees("5 of 16,666", "× Backups and failover", "× Loss of an AZ")
+        await stage.sees_line("1a fails", "Client app1", "new processes cannot connect")
         assert stage.app.current_screen.rows.rows.items[0].finding.level == "bad"
         await stage.press("slash", *"proof", "enter")
         await stage.sees(f"hsmctl backup drill {CLUSTER}")

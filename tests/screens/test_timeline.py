@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from hsmctl.screens.state.events import event_title
 from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, NOW, World
 
 from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.status.rules.timeline import EventSource, of_stream, of_trail
 
 
 def _world() -> World:
@@ -27,14 +30,15 @@ def _world() -> World:
 async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
     async with opened(_world(), size=(120, 40)) as stage:
         await stage.press("t")
-        await stage.sees_line("▲ 11-23 02:05:00", "cloudtrail", "alice", "DeleteHsm")
-        rows = [line for line in stage.text.splitlines() if "11-23 02:0" in line and "cloudtrail" in line]
-        assert ["DeleteHsm" in row for row in rows] == [True, False]
-        await stage.sees("2 events from", "1 session event hidden")
+        await stage.sees_line("11-23 02:05:00", "▲ HSM deleted", "alice", "CloudTrail")
+        rows = [line for line in stage.text.splitlines() if "11-23 02:0" in line and "CloudTrail" in line]
+        assert ["HSM deleted" in row for row in rows] == [True, False]
+        await stage.sees("1 alarm and 1 other event", "e shows 1 session event")
         await stage.press("e")
-        await stage.sees("3 events from", "crypto_user")
+        await stage.sees("Login", "crypto_user")
         await stage.press("e", "w")
-        await stage.sees("1 event from", "alarms only")
+        await stage.sees("Alarms from")
+        await stage.misses("HSM added")
         await stage.press("w", "d")
         await stage.sees("192.0.2.7")
 
@@ -44,13 +48,13 @@ async def test_many_of_one_kind_are_one_line_that_unfolds_and_is_searched_whole(
     world.audit.logs[HSMS[0]] += [logged(number, "CN_GENERATE_KEY", user="crypto_user") for number in range(1, 40)]
     async with opened(world, size=(120, 80)) as stage:
         await stage.press("t")
-        await stage.sees_line("▸ 39 × key generated")
-        await stage.sees("41 events from")
+        await stage.sees_line("► Key generated (39 times)")
+        await stage.sees("40 other events")
         await stage.press("slash", *"generated", "enter", "enter")
-        await stage.sees_line("▾ 39 × key generated")
-        assert sum("key generated" in line for line in stage.text.splitlines()) >= 39
+        await stage.sees_line("▼ Key generated (39 times)")
+        assert sum("Key generated" in line for line in stage.text.splitlines()) >= 39
         await stage.press("enter")
-        await stage.sees_line("▸ 39 × key generated")
+        await stage.sees_line("► Key generated (39 times)")
 
 
 async def test_silence_of_what_could_not_be_read_is_no_silence() -> None:
@@ -58,33 +62,33 @@ async def test_silence_of_what_could_not_be_read_is_no_silence() -> None:
     world.audit.errors[""] = Unreachable("logs", "no answer", "try again")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("t")
-        await stage.sees_line("▲ 2 events from")
-        await stage.sees_line("? UNKNOWN: audit log", "no answer")
+        await stage.sees_line("ALARMS", "1 alarm")
+        await stage.sees_line("? Could not read audit log", "no answer")
 
 
 async def test_it_is_cut_to_a_time_and_an_odd_time_is_refused() -> None:
     async with opened(_world(), size=(120, 40)) as stage:
         await stage.press("t")
         await stage.enter("since 7m")
-        await stage.sees("1 event from")
+        await stage.sees("1 alarm and 0 other events")
         await stage.enter("until 2026-11-23T02:04")
-        await stage.sees("0 events from", "No events were found in this period")
+        await stage.sees("No events were found in this period")
         await stage.enter("since soon")
         await stage.sees("soon: it is not a time")
         await stage.enter("since 1h")
-        await stage.sees("1 event from")
+        await stage.sees("NO ALARMS", "1 event;")
         await stage.enter("until now")
-        await stage.sees("2 events from")
+        await stage.sees("1 alarm and 1 other event")
 
 
 async def test_it_goes_on_by_itself_as_long_as_it_goes_until_now() -> None:
     world = _world()
     async with staged(world.hsmctl(), (120, 40), every=30) as stage:
         await stage.press("t")
-        await stage.sees("2 events from")
+        await stage.sees("1 alarm and 1 other event")
         world.trail.events.append(event("ModifyCluster", CLUSTER, minutes=10.5))
         world.clock.sleep(60)
-        await stage.sees("3 events from", "ModifyCluster")
+        await stage.sees("Cluster settings changed")
 
 
 async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
@@ -96,8 +100,8 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.pilot.press("right", "enter")
         await stage.settle()
         await stage.press("t")
-        await stage.sees_line("journal", "add 1 HSM")
-        while "journal" not in str(stage.line("11-23")):
+        await stage.sees_line("hsmctl", "add 1 HSM")
+        while "hsmctl" not in str(stage.line("11-23")):
             await stage.press("j")
         await stage.press("enter")
         await stage.shows("operation")
@@ -110,3 +114,20 @@ def test_a_time_is_how_long_ago_or_a_moment() -> None:
     assert parse_time("2026-11-23T03:00+01:00", NOW) == NOW - timedelta(minutes=10)
     with pytest.raises(UsageError):
         parse_time("soon", NOW)
+
+
+def test_events_are_told_in_words_and_a_failure_never_as_done() -> None:
+    entries = [
+        logged(1, "CN_LOGIN", user="ops", code=1),
+        replace(logged(2, "CN_GENERATE_KEY"), handles=(0x1C,)),
+        logged(3, "CN_CHANGE_PSWD", user="ops"),
+        logged(4, "CN_DELETE_USER", user="ops", code=1),
+    ]
+    refused = of_trail(replace(event("DeleteHsm", CLUSTER), error="AccessDenied"), CLUSTER, EventSource.CLOUDTRAIL)
+    assert [event_title(each) for each in (*of_stream(HSMS[0], entries, NOW), refused)] == [
+        "Login failed",
+        "Key 0x1c generated",
+        "Password of ops changed",
+        "Failed: user deleted ops",
+        "DeleteHsm refused: AccessDenied",
+    ]

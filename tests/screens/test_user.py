@@ -20,10 +20,13 @@ async def test_users_are_shown_the_wrong_ones_first_with_what_is_wrong() -> None
     async with opened(world, size=(120, 34)) as stage:
         await stage.press("u")
         await stage.settle()
-        await stage.sees_line("× 1 user with problems", "read by", "from 3 of 3 ACTIVE HSMs")
+        await stage.sees_line("1 user with problems", "Reported by", "for 3 of 3 ACTIVE HSMs")
         rows = [line for line in stage.text.splitlines() if "crypto_user" in line or " admin " in line]
-        assert "missing on some HSM" in rows[0]
-        await stage.sees("QUORUM", "approvals needed")
+        assert "not on every HSM" in rows[0]
+        await stage.sees("Quorum", "Approvals needed")
+        await stage.enter("arm")
+        await stage.pilot.press("f")
+        await stage.sees("repair")
 
 
 async def test_a_host_that_misses_an_hsm_speaks_of_the_others_only() -> None:
@@ -32,7 +35,7 @@ async def test_a_host_that_misses_an_hsm_speaks_of_the_others_only() -> None:
     async with opened(world, size=(120, 34)) as stage:
         await stage.press("u")
         await stage.settle()
-        await stage.sees_line("▲ users agree on these HSMs (reported)", "from 2 of 3 ACTIVE HSMs")
+        await stage.sees_line("▲ INCOMPLETE", "for 2 of 3 ACTIVE HSMs")
 
 
 async def test_a_user_is_made_through_the_form_of_the_command_line(tmp_path: Path) -> None:
@@ -65,7 +68,7 @@ async def test_a_file_that_asks_for_approval_counts_down_and_is_completed(tmp_pa
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("u")
         await stage.enter(f"bundle {path}")
-        await stage.sees("APPROVAL", "admin: create bob as admin", "○○ 0 of 2", "10:00 left at most")
+        await stage.sees("Signed", "admin: create bob as admin", "○○ 0 of 2", "10:00 left at most")
         world.clock.sleep(500)
         await stage.sees("1:40 left at most")
         await stage.enter("approve")
@@ -84,7 +87,7 @@ async def test_a_file_that_asks_for_approval_counts_down_and_is_completed(tmp_pa
         await stage.sees("expired: request it again")
         await stage.enter("bundle /nowhere.json")
         await stage.sees("/nowhere.json")
-        await stage.misses("APPROVAL")
+        await stage.misses("Signed")
 
 
 async def test_without_a_client_host_it_says_what_is_missing() -> None:
