@@ -53,13 +53,13 @@ from hsmctl.screens.views.unavailable_command import (
     why_unavailable,
 )
 from hsmctl.screens.widgets.banner import Banner
-from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, Spans
 from hsmctl.screens.widgets.header import Header, KeyLine
 from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.prompt import CommandLine, FilterLine
 from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.theme import SCREEN_CSS
+from hsmctl.screens.widgets.theme import LISTS_CSS, SCREEN_CSS
+from hsmctl.screens.widgets.tinted import TintedDetail
 from textual import on
 from textual.app import ComposeResult
 from textual.geometry import Size
@@ -71,6 +71,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
     from hsmctl.screens.state.problem import Problem
+    from hsmctl.screens.views.own_data import OwnData
     from hsmctl.screens.widgets.tabs import ViewTabs
     from hsmctl.screens.widgets.wait_window import WaitWindow
     from textual.types import CSSPathType
@@ -114,7 +115,7 @@ class BaseScreen(Screen[None]):
     """The commands in the key line; the menu of actions is added."""
     reload_seconds: ClassVar[float] = 300.0
     """Time between two calls of `reload`, unless the refresh interval is longer."""
-    CSS_PATH: ClassVar[CSSPathType | None] = SCREEN_CSS
+    CSS_PATH: ClassVar[CSSPathType | None] = [SCREEN_CSS, LISTS_CSS]
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BLANK = True  # its widgets cover it, so Textual need not draw it at every key
     HORIZONTAL_BREAKPOINTS = _WIDTHS
@@ -125,6 +126,8 @@ class BaseScreen(Screen[None]):
     """Whether the screen draws a verdict in its banner."""
     details_beside: ClassVar[bool] = False
     """Whether the table is narrow enough to have the details beside it from 100 columns on."""
+    own: OwnData[Any] | None = None
+    """What the screen reads for itself, if that is one thing."""
 
     class FormOpened(Message):
         """The form of a shell command is wanted. `window` covers the screen, so that the next keys reach the form."""
@@ -155,7 +158,7 @@ class BaseScreen(Screen[None]):
         self._later: tuple[str, str] | None = None
         """Screen and cluster to open once the clusters are known."""
         self.verdict = Banner(id="verdict")
-        self.detail = Detail(id="detail")
+        self.detail = TintedDetail(id="detail")
         self.detail_panel = Panel("Details", self.detail, id="details")
 
     @property
@@ -196,6 +199,11 @@ class BaseScreen(Screen[None]):
         return None
 
     @property
+    def detail_title(self) -> str:
+        """The title of the details."""
+        return self.selected_id or "Details"
+
+    @property
     def session(self) -> ContextSession:
         """The screen's context and region, with their data."""
         return self._session
@@ -203,7 +211,7 @@ class BaseScreen(Screen[None]):
     @property
     def data_time(self) -> datetime | None:
         """When the data was read."""
-        return self.session.fleet.read_at
+        return self.own.at if self.own else self.session.fleet.read_at
 
     @property
     def fleet(self) -> FleetState:
@@ -327,6 +335,8 @@ class BaseScreen(Screen[None]):
 
     def reload(self) -> None:
         """Read the screen's own data again, because it is old or something has changed."""
+        if self.own:
+            self.own.read()
 
     def update_data(self, _: FleetState) -> None:
         """Show new data, and open the screen that was waiting for it unless another one was opened meanwhile."""
@@ -381,9 +391,14 @@ class BaseScreen(Screen[None]):
         """Return the note below the table."""
         return f"{shown:,} of {total:,}" if shown < total else f"{total:,}"
 
-    def describe(self, width: int) -> Description | None:  # noqa: ARG002 - for the screens that have something to tell
-        """Return all details of the selected item, wrapped to this width."""
-        return None
+    def describe(self, width: int) -> Description | None:
+        """Return all details of the selected item, wrapped to this width; without one, why nothing was read."""
+        if self.table.current is not None:
+            lines = list(self._detail(Size(width, 0)))
+            return (self.detail_title, lines) if lines else None
+        from hsmctl.screens.widgets.facts import error_details
+
+        return error_details(self.own.error) if self.own and self.own.error else None
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Return values that fill in a form. None means that the form cannot be opened, and the reason was shown."""
@@ -428,6 +443,8 @@ class BaseScreen(Screen[None]):
             table_commands.restore(table, self.hsmctl_app)
         self.hsmctl_app.changed.subscribe(self, self.catch_up)
         self.set_interval(1.0, self.tick)
+        if self.own:
+            self.reload()
         self.catch_up()
 
     async def take_over(self, name: str, argument: str) -> None:
@@ -587,8 +604,11 @@ class BaseScreen(Screen[None]):
         self.action_describe()
 
     def action_refresh(self) -> None:
-        """Ask AWS again."""
-        self.hsmctl_app.look(afresh=True)
+        """Read the screen's own data again, or ask AWS."""
+        if self.own:
+            self.reload()
+        else:
+            self.hsmctl_app.look(afresh=True)
 
     def action_describe(self) -> None:
         """Open a window with all details of the selected item."""
@@ -716,7 +736,7 @@ class BaseScreen(Screen[None]):
     def _moved(self) -> None:
         if self._detail_of != self.table.current_identity:
             self._detail_of, self.detail.top = self.table.current_identity, 0
-        self.detail_panel.entitle(self.selected_id or "Details")
+        self.detail_panel.entitle(self.detail_title)
         self.detail.draw(self._detail)
 
     def _detail(self, room: Size) -> Iterable[Spans]:  # noqa: ARG002 - for screens with details

@@ -153,7 +153,7 @@ class HsmScreen(ClusterBaseScreen):
     def body(self) -> ComposeResult:
         """The verdict, keys and sessions beside those of the peers, and the audit log beside the details."""
         yield self.verdict
-        yield Area(*self._plots.values(), Panel("Peers", self._peers, id="peers"), id="plots", classes="row")
+        yield Area(*self._plots.values(), Panel("Peers", self._peers, id="peers"), id="measures", classes="row")
         self.list_panel.entitle("Audit log (UTC)")
         yield Split(self.list_panel, self.detail_panel, classes="-beside")
 

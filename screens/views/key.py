@@ -11,6 +11,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import CHECK, FILTER, SYNC
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.key_rows import REPORT_SECONDS, KeyRow, KeyRows, key_rows, list_keys, read_reports
+from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.screens.views.base_screen import Description
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.key_details import key_lines, lint_fix
@@ -31,6 +32,7 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.key.keys import Listing
 from hsmctl.key.rules.sharing import Reports
+from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
@@ -220,6 +222,14 @@ class KeyScreen(ClusterBaseScreen):
         """List the keys again, also with cloudhsm-cli."""
         self._reported_in = None
         self.reload()
+
+    def action_check(self, arguments: str = "") -> None:
+        """Check now. A cluster's token hides its HSMs, so there cloudhsm-cli is asked."""
+        context = self.session.connection.context
+        if context.tokens and context.clients and not (arguments or self.fleet.check(self.cluster).options):
+            self.hsmctl_app.check(self.cluster, CheckOptions(levels=frozenset(EvidenceLevel)))
+        else:
+            super().action_check(arguments)
 
     def action_mark(self) -> None:
         """Mark or unmark the selected key, and go to the next."""

@@ -6,7 +6,7 @@ from support.screens.stage import opened
 from support.world import World
 
 from hsmctl.base.errors import Denied
-from hsmctl.posture.rules.account import PolicyStatement
+from hsmctl.posture.rules.identity import PolicyStatement
 
 
 async def test_broken_rules_are_first_with_why_and_the_next_step() -> None:

@@ -96,14 +96,12 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.enter("arm")
         await stage.press("enter")
         await stage.enter("add")
-        await stage.sees("create an HSM")
-        await stage.pilot.press("right", "enter")
+        await stage.sees("Create an HSM")
+        await stage.pilot.press("ctrl+j")
         await stage.settle()
         await stage.press("t")
         await stage.sees_line("hsmctl", "add 1 HSM")
-        while "hsmctl" not in str(stage.line("11-23")):
-            await stage.press("j")
-        await stage.press("enter")
+        await stage.press("slash", *"finished", "enter", "enter")
         await stage.shows("operation")
         await stage.sees_line("add 1 HSM", "finished")
 
