@@ -56,7 +56,7 @@ async def test_filters_by_text_by_absence_and_by_column() -> None:
         await stage.press("K", "slash", *"tls")
         await stage.sees("2 of 3", "tls-web", "tls-old")
         await stage.misses("db-kek")
-        await stage.press("space", "!", "o")
+        await stage.press("space", *"!old")
         await stage.sees("1 of 3", "tls-web")
         await stage.press("escape", "slash")
         stage.app.post_message(Paste("type:128"))

@@ -33,7 +33,7 @@ async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
         await stage.sees_line("11-23 02:05:00", "▲ HSM deleted", "alice", "CloudTrail")
         rows = [line for line in stage.text.splitlines() if "11-23 02:0" in line and "CloudTrail" in line]
         assert ["HSM deleted" in row for row in rows] == [True, False]
-        await stage.sees("1 alarm and 1 other event", "e shows 1 session event")
+        await stage.sees("1 alarm and 2 other events", "e shows 1 session event")
         await stage.press("e")
         await stage.sees("Login", "crypto_user")
         await stage.press("e", "w")
@@ -49,7 +49,7 @@ async def test_many_of_one_kind_are_one_line_that_unfolds_and_is_searched_whole(
     async with opened(world, size=(120, 80)) as stage:
         await stage.press("t")
         await stage.sees_line("► Key generated (39 times)")
-        await stage.sees("40 other events")
+        await stage.sees("41 other events")
         await stage.press("slash", *"generated", "enter", "enter")
         await stage.sees_line("▼ Key generated (39 times)")
         assert sum("Key generated" in line for line in stage.text.splitlines()) >= 39
@@ -70,7 +70,7 @@ async def test_it_is_cut_to_a_time_and_an_odd_time_is_refused() -> None:
     async with opened(_world(), size=(120, 40)) as stage:
         await stage.press("t")
         await stage.enter("since 7m")
-        await stage.sees("1 alarm and 0 other events")
+        await stage.sees("1 alarm and 1 other event")
         await stage.enter("until 2026-11-23T02:04")
         await stage.sees("No events were found in this period")
         await stage.enter("since soon")
@@ -78,14 +78,14 @@ async def test_it_is_cut_to_a_time_and_an_odd_time_is_refused() -> None:
         await stage.enter("since 1h")
         await stage.sees("NO ALARMS", "1 event;")
         await stage.enter("until now")
-        await stage.sees("1 alarm and 1 other event")
+        await stage.sees("1 alarm and 2 other events")
 
 
 async def test_it_goes_on_by_itself_as_long_as_it_goes_until_now() -> None:
     world = _world()
     async with staged(world.hsmctl(), (120, 40), every=30) as stage:
         await stage.press("t")
-        await stage.sees("1 alarm and 1 other event")
+        await stage.sees("1 alarm and 2 other events")
         world.trail.events.append(event("ModifyCluster", CLUSTER, minutes=10.5))
         world.clock.sleep(60)
         await stage.sees("Cluster settings changed")
