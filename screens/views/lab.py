@@ -115,6 +115,9 @@ def fault_kind_lines(world: LabState, room: Size) -> Iterator[Spans]:
         yield from muted_lines(", ".join(world.scenarios), room.width)
         yield ()
     yield heading("Faults", "i injects one, d lists all")
+    if room.width < _ROOMY:
+        yield from muted_lines(", ".join(kind.name for kind in world.kinds), room.width)
+        return
     for kind in world.kinds:
         yield (f" {kind.name:<20}", TextRole.PLAIN), (kind.says, TextRole.MUTED)
 
@@ -168,6 +171,8 @@ def _branch(zone: str, index: int, rows: Sequence[tuple[str, list[Span]]]) -> st
 LAB_SECONDS = 30.0
 """Time limit for a request to the lab."""
 
+_ROOMY = 60
+"""Width from which each kind of fault is explained."""
 _NONE: tuple[Spans, ...] = (
     (("No lab is running.", TextRole.STRONG),),
     (("hsmctl lab up", TextRole.ACCENT), ("  starts one on this machine", TextRole.MUTED)),

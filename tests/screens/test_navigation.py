@@ -70,7 +70,7 @@ async def test_the_menu_says_why_not_and_a_command_runs_from_another_screen(tmp_
         await stage.pilot.click(offset=(12, stage.text.splitlines().index(stage.line("allow changes"))))
         await stage.sees("WRITE")
         burst(stage, "al:add 2\r")
-        await stage.sees("add 2 HSMs")
+        await stage.sees("Add 2 HSMs")
         await stage.press("escape")
         burst(stage, ":scale x y\rq")
         await stage.shows("log")
@@ -107,7 +107,7 @@ async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
         answer = start(lambda: Passwords._typed(SimpleNamespace(connection=SimpleNamespace(asked=ask)), "bob"))
-        await stage.sees("new password of bob")
+        await stage.sees("New password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")
         burst(stage, "abcdefgh\rx\r")

@@ -16,7 +16,7 @@ async def test_broken_rules_are_first_with_why_and_the_next_step() -> None:
         await stage.press("A")
         await stage.sees("× FAILED", "IA-04", "user/dev can destroy")
         await stage.press("slash", *"IA-04", "enter", "d")
-        await stage.sees("user/dev can destroy", "one stolen session", "DeleteBackup-needs-mfa")
+        await stage.sees("user/dev can destroy", "One stolen session", "DeleteBackup-needs-mfa")
 
 
 async def test_what_could_not_be_read_is_unknown() -> None:

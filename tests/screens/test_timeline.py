@@ -39,7 +39,7 @@ async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
         await stage.press("e", "w")
         await stage.sees("Alarms from")
         await stage.misses("HSM added")
-        await stage.press("w", "d")
+        await stage.press("slash", *"deleted", "enter", "d")
         await stage.sees("192.0.2.7")
 
 
@@ -103,7 +103,7 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.sees_line("hsmctl", "add 1 HSM")
         await stage.press("slash", *"finished", "enter", "enter")
         await stage.shows("operation")
-        await stage.sees_line("add 1 HSM", "finished")
+        await stage.sees_line("Add 1 HSM", "finished")
 
 
 def test_a_time_is_how_long_ago_or_a_moment() -> None:

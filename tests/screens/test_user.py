@@ -26,7 +26,7 @@ async def test_users_are_shown_the_wrong_ones_first_with_what_is_wrong() -> None
         await stage.sees("Quorum", "Approvals needed")
         await stage.enter("arm")
         await stage.pilot.press("f")
-        await stage.sees("repair")
+        await stage.sees("Repair user crypto_user")
 
 
 async def test_a_host_that_misses_an_hsm_speaks_of_the_others_only() -> None:
@@ -43,12 +43,12 @@ async def test_a_user_is_made_through_the_form_of_the_command_line(tmp_path: Pat
         await stage.enter("arm")
         await stage.press("u")
         await stage.enter("create_user")
-        await stage.sees("user create", "name *", "$ hsmctl --lab user create")
+        await stage.sees("Name *", "$ hsmctl --lab user create")
         await stage.pilot.press(*"bob", "down", "right", "right")
-        await stage.sees("‹ crypto-user ›")
+        await stage.sees("bob --role crypto-user")
         await stage.pilot.press("ctrl+j")
         await stage.sees("bob", "Cancel", "Apply")
-        await stage.press("right", "enter")
+        await stage.press("ctrl+j")
         await stage.sees_line("bob", "crypto-user", "full")
 
 
@@ -59,7 +59,7 @@ async def test_the_user_under_the_cursor_is_the_one_that_is_changed(tmp_path: Pa
         await stage.settle()
         name = stage.app.screen.selected_id  # type: ignore[attr-defined]
         await stage.enter("password")
-        await stage.sees("user change-password", f"change-password --cluster=cluster-a2b3c4d5e6f {name}")
+        await stage.sees(f"user change-password {name} --cluster cluster-a2b3c4d5e6f")
 
 
 async def test_a_file_that_asks_for_approval_counts_down_and_is_completed(tmp_path: Path) -> None:
