@@ -124,7 +124,14 @@ class UpSteps(Service):
             check_preconditions(plan)
             steps = [replace(each, inputs={**each.inputs, "sink": user.sink}) for each in plan.steps]
             yield from _run(steps, accounts.playbook(), found)
+            self._forget_refusals(cluster, user.name)
         return {}
+
+    def _forget_refusals(self, cluster: Cluster, user: str) -> None:
+        """A check that ran before the user existed was refused; that must not block the password that was just set."""
+        breaker, whose = self.connection.breaker, (cluster.cluster_id, user)
+        if earlier := [each for each in breaker.refused() if (each.cluster_or_token, each.user) == whose]:
+            breaker.reset(earlier)
 
     def _check_sync(self, step: Step, found: StepResults) -> Wait[StepResults]:
         """CloudWatch has no counts of new HSMs yet, so only the client host is asked.

@@ -19,7 +19,8 @@ from support.schema_check import validate
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.errors import PinRefused
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -27,6 +28,8 @@ from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.initialization.rules.up_steps import stages
+from hsmctl.token.login import Login
+from hsmctl.token.rules.replica import Replica
 
 UP = ("cluster", "up", "orders", "--hsms", "3", "--confirm", "orders")
 CONTEXT = replace(
@@ -148,6 +151,18 @@ def test_one_command_makes_a_usable_cluster_and_a_second_changes_nothing(region:
     sick = replace(cluster.hsms[0], state=HsmState.DEGRADED)
     region.plane.held[cluster.cluster_id] = replace(cluster, hsms=(sick, *cluster.hsms[1:]))
     assert f"{sick.hsm_id} is DEGRADED" in region.run(*UP).err
+
+
+def test_a_login_refused_before_the_user_existed_does_not_block_it(region: EmptyRegion) -> None:
+    region.run(*UP)
+    (name,) = region.plane.held
+    again, replica = EmptyRegion(region.folder), Replica(name="first", cluster_id=name)
+    breaker = again.hsmctl(folder=again.folder).breaker
+    for user in ("app", "somebody"):
+        with pytest.raises(PinRefused), breaker.gate(replica, Login(user=user, password=Secret("early")), 1e12):
+            raise PinRefused("login", "refused")
+    assert again.run(*UP).code == 0
+    assert [each.user for each in breaker.refused()] == ["somebody"]
 
 
 def test_passwords_are_saved_before_buying_and_the_client_is_ready_before_initializing(region: EmptyRegion) -> None:
