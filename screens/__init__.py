@@ -34,24 +34,12 @@ def run(
         HsmctlError: no context can be opened.
         BaseException: a bug ended the UI; the terminal is already restored.
     """
-    # A key's repaint then waits 8 ms at most instead of 17. Textual reads this when it is imported.
-    os.environ.setdefault("TEXTUAL_FPS", "120")
+    theme, ascii_only = _terminal()
 
     from hsmctl.screens.signals import drop_pending_output
-    from hsmctl.screens.widgets.theme import default_theme
-    from rich.console import Console
 
-    encoding = (sys.stdout.encoding or "").lower()
-    ascii_only = "utf" not in encoding or os.environ.get("TERM") in ("linux", "vt100", "vt220")
     opened = _opened(command, contexts, regions)
-    app = _app(
-        opened,
-        ui,
-        default_theme(Console().color_system),
-        OtherContexts(command),
-        ascii_only=ascii_only,
-        handles_signals=True,
-    )
+    app = _app(opened, ui, theme, OtherContexts(command), ascii_only=ascii_only, handles_signals=True)
     for connection in opened.connections:
         connection.ask = password_asker(app)
     app.run()
@@ -59,6 +47,43 @@ def run(
     if app.bug is not None:
         raise app.bug
     return _exit_code(app.return_code or 0)
+
+
+def welcome(command: Session, ui: Ui) -> int | None:
+    """Let the user save a context or start the lab, and choose that for `command`. Returns an exit code to end with.
+
+    Raises:
+        UsageError: `ui` names an unknown theme.
+        BaseException: a bug ended the UI; the terminal is already restored.
+    """
+    theme, ascii_only = _terminal()
+
+    from hsmctl.screens.first_start import FirstStartApp
+    from hsmctl.screens.signals import drop_pending_output
+    from hsmctl.screens.widgets.theme import checked_theme
+
+    app = FirstStartApp(command, theme=checked_theme(ui.theme) or theme, ascii_only=ascii_only, handles_signals=True)
+    options = app.run()
+    drop_pending_output()
+    if app.bug is not None:
+        raise app.bug
+    if options is None:
+        return _exit_code(app.return_code or 0)
+    command.typed.update(options)
+    return None
+
+
+def _terminal() -> tuple[str, bool]:
+    """Return the theme that this terminal needs, if any, and whether it has only ASCII. Textual is loaded here."""
+    # A key's repaint then waits 8 ms at most instead of 17. Textual reads this when it is imported.
+    os.environ.setdefault("TEXTUAL_FPS", "120")
+
+    from hsmctl.screens.widgets.theme import default_theme
+    from rich.console import Console
+
+    encoding = (sys.stdout.encoding or "").lower()
+    ascii_only = "utf" not in encoding or os.environ.get("TERM") in ("linux", "vt100", "vt220")
+    return default_theme(Console().color_system), ascii_only
 
 
 def screenshot(

@@ -25,5 +25,15 @@ def iam_region(region: str) -> str:
     return _entry(region)[1]
 
 
+def known_regions() -> list[str]:
+    """The regions with CloudHSM that the SDK knows, in all partitions; AWS is not asked."""
+    from botocore.loaders import create_loader
+    from botocore.regions import EndpointResolver
+
+    known = EndpointResolver(create_loader().load_data("endpoints"))
+    partitions = known.get_available_partitions()
+    return [name for each in partitions for name in sorted(known.get_available_endpoints("cloudhsmv2", each))]
+
+
 def _entry(region: str) -> tuple[str, str]:
     return next(entry for start, entry in _PARTITIONS.items() if region.startswith(start))

@@ -1,4 +1,4 @@
-"""Sets the default context in the configuration file and leaves the rest of the file as it is."""
+"""Writes the first context into a new configuration file, and sets the default context in one that exists."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import stat
 import tomllib
 from pathlib import Path
 
-from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.errors import Conflict, UsageError, explained
+from hsmctl.base.private_files import atomic_writer, private_folder, write_atomically
+from hsmctl.base.settings import Context
 from hsmctl.base.settings_loader import LAB, read
 from hsmctl.base.settings_values import nearest
 from hsmctl.base.text_file import encoding_of
@@ -19,6 +20,36 @@ _TABLE = re.compile(r"^[ \t]*\[", re.MULTILINE)
 _VALUE = r"""("[^"\n]*"|'[^'\n]*')"""
 _SET = re.compile(rf"^default_context[ \t]*=[ \t]*{_VALUE}", re.MULTILINE)
 _COMMENTED = re.compile(rf"^#[ \t]*default_context[ \t]*=[ \t]*{_VALUE}", re.MULTILINE)
+
+
+def save_first_context(path: Path, context: Context) -> None:
+    """Create the configuration file, with the profile, region, account and access of its default context.
+
+    Raises:
+        UsageError: a context cannot have this name.
+        Conflict: the file exists.
+        HsmctlError: it cannot be written.
+    """
+    if context.name == LAB:
+        raise UsageError("The name lab is reserved for the lab", "", "choose another name")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}", context.name):
+        raise UsageError("A context's name has letters, digits, - and _", "", "choose a name such as prod")
+    values = {key: getattr(context, key) for key in ("profile", "region", "account_id", "read_only")}
+    lines = (
+        "# The contexts of hsmctl. `hsmctl help configuration` lists all settings.",
+        f'default_context = "{context.name}"',
+        "",
+        f"[context.{context.name}]",
+        *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in values.items() if value is not None),
+        "",
+    )
+    with explained(path, "written"):
+        private_folder(path.parent)
+        try:
+            with atomic_writer(path, 0o600, replaces=False) as file:
+                file.write("\n".join(lines).encode())
+        except FileExistsError as error:
+            raise Conflict(f"{path} exists", "a configuration is never overwritten", "hsmctl config check") from error
 
 
 def set_default_context(path: Path, name: str) -> None:

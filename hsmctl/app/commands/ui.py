@@ -18,7 +18,8 @@ import click
 from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
-from hsmctl.base.settings_loader import config_path, read_ui
+from hsmctl.base.settings import Flags
+from hsmctl.base.settings_loader import chosen, config_path, folders, read_ui
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb
@@ -89,7 +90,10 @@ def noun(
     regions: str,
     contexts: str,
 ) -> int:
-    """Open the terminal UI."""
+    """Open the terminal UI.
+
+    Without a configuration file it first offers to save a context for an AWS profile, or to start the lab.
+    """
     found = read_ui(config_path(session.environ))
     ui = replace(found, theme=theme or found.theme)
     if (line is None) != (file is None):
@@ -102,11 +106,21 @@ def noun(
         return _draw(session, file, picture)
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
         raise UsageError("ui", "it needs a terminal", "hsmctl status shows problems without one")
-    with _log(session.connection.settings.state_folder) as stream:
+    with _log(folders(session.environ).state_folder) as stream:
         session.log_to(stream)
         if callable(signal.getsignal(signal.SIGINT)):
             signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio reshown only this handler by its own
+        if not (contexts or regions) and _is_first_start(session):
+            code = screens.welcome(session, ui)
+            if code is not None:
+                return int(code)
         return int(screens.run(session, ui, **shown))
+
+
+def _is_first_start(session: Session) -> bool:
+    """Whether there is no configuration, and nothing else says what to show."""
+    named = session.flags != Flags() or chosen(session.flags, session.environ)
+    return not (named or os.path.lexists(config_path(session.environ)))
 
 
 def _draw(session: Session, file: Path, picture: Callable[[], str]) -> int:

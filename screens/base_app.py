@@ -1,0 +1,89 @@
+"""What the terminal UI and its first start share: themes, the order of keys, and how a bug or a lost terminal ends."""
+
+from __future__ import annotations
+
+from signal import SIGHUP
+from typing import TYPE_CHECKING, TypeVar
+
+from hsmctl.screens.key_queue import KeyQueue
+from hsmctl.screens.signals import terminal_is_gone
+from hsmctl.screens.widgets.glyph import AsciiFilter
+from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
+from textual.app import App
+from textual.events import Event, Key, Paste
+from textual.filter import LineFilter
+from textual.worker import WorkerFailed
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+Result = TypeVar("Result")
+
+
+class BaseApp(App[Result]):
+    """An app of hsmctl."""
+
+    TITLE = "hsmctl"
+    _begun: str | None = None
+    """The first theme; None until Textual knows it, empty once it is applied."""
+
+    def __init__(self, theme: str, *, ascii_only: bool) -> None:
+        """An unknown theme is replaced by the default."""
+        super().__init__()
+        self.key_queue = KeyQueue(self, self._deliver)
+        self._fallback = AsciiFilter(enabled=ascii_only)
+        for ours in THEMES:
+            self.register_theme(ours)
+        self.theme = self._begun = theme if theme in self.available_themes else DARK.name
+        self.stylesheet.set_variables(self.get_css_variables())
+
+    @property
+    def bug(self) -> BaseException | None:
+        """The exception that ended the app, if any."""
+        return self._exception.error if isinstance(self._exception, WorkerFailed) else self._exception
+
+    async def on_event(self, event: Event) -> None:
+        """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
+        if not isinstance(event, Key | Paste):
+            await super().on_event(event)
+        elif not event.is_forwarded:
+            await self.key_queue.put(event)
+
+    def panic(self, *renderables: RenderableType) -> None:
+        """Exit when Textual cannot read keys: quietly if the terminal is gone, else with Textual's message."""
+        if terminal_is_gone():
+            self.exit(return_code=128 + SIGHUP)
+        else:
+            super().panic(*renderables)
+
+    def get_css_variables(self) -> dict[str, str]:
+        """Return the theme's colours and those derived from them; none before Textual knows the theme."""
+        if self._begun is None:
+            return {}
+        variables = super().get_css_variables()
+        return {**variables, **mixed_colours(self.current_theme, variables)}
+
+    def refresh_css(self, animate: bool = True) -> None:  # noqa: FBT001, FBT002 - Textual's signature
+        """Apply the styles again; not for the first theme, because that would parse all styles twice."""
+        begun, self._begun = self._begun, ""
+        if begun != self.theme:
+            super().refresh_css(animate)
+
+    def get_line_filters(self) -> list[LineFilter]:
+        """Return the filters for all lines on their way to the terminal."""
+        return [*super().get_line_filters(), *((self._fallback,) if self._fallback.enabled else ())]
+
+    async def _deliver(self, event: Key | Paste) -> None:
+        """Run the binding of a key at once; if it has none, send it to the widget with the focus."""
+        self.app_focus = True
+        if not (isinstance(event, Key) and await self._run_binding(event)):
+            await super().on_event(event)
+
+    async def _run_binding(self, key: Key) -> bool:
+        if self.focused and self.focused.check_consume_key(key.key, key.character):
+            return False
+        return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
+
+    def _fatal_error(self) -> None:
+        """Exit without Textual's traceback: it prints local variables, which may hold passwords."""
+        self._close_messages_no_wait()

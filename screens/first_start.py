@@ -1,0 +1,135 @@
+"""The first start, without a configuration: save a context for an AWS profile, or start the lab.
+
+It is an app of its own, because every screen of the other one belongs to a context.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, ClassVar
+
+from hsmctl.screens.base_app import BaseApp
+from hsmctl.screens.signals import handle_signals
+from hsmctl.screens.views.first_start_panels import AwsPanel, Chosen, LabPanel
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
+from hsmctl.screens.widgets.window import TextWindow
+from textual import on
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+from textual.containers import HorizontalGroup, VerticalGroup, VerticalScroll
+from textual.events import DescendantFocus
+from textual.screen import Screen
+from textual.widgets import Input, Static
+
+from hsmctl.base.settings_loader import config_path
+
+if TYPE_CHECKING:
+    from hsmctl.cli.session import Session
+
+_LOGO = (
+    "█                              █    █ ",
+    "█▀▀▀▄  ▄▀▀▀▀  █▀▀▄▀▀▄  ▄▀▀▀▀  ▀█▀▀  █ ",
+    "█   █   ▀▀▀▄  █  █  █  █       █    █ ",
+    "▀   ▀  ▀▀▀▀   ▀  ▀  ▀   ▀▀▀▀    ▀▀   ▀",
+)
+_HELP = (
+    "A context is an AWS profile and a region under a name. The first one becomes the default.",
+    "Read-only refuses every change. To allow changes later, set read_only = false in the file.",
+    "Keys and users need a client host and a crypto user: see hsmctl help configuration.",
+    "",
+    "The lab emulates AWS and HSMs on this machine, and keeps running when you quit.",
+    "hsmctl ui --lab opens it again; hsmctl lab down stops it.",
+)
+
+
+class FirstStartScreen(Screen[None]):
+    """The two ways to start, side by side."""
+
+    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    HORIZONTAL_BREAKPOINTS = [(0, "-narrow"), (100, "-medium")]  # noqa: RUF012 - Textual's
+    VERTICAL_BREAKPOINTS = [(0, "-short"), (36, "-tall")]  # noqa: RUF012 - Textual's
+    AUTO_FOCUS = "#profile"
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("ctrl+j", "submit", priority=True),
+        Binding("down", "app.focus_next"),
+        Binding("up", "app.focus_previous"),
+        Binding("L", "lab"),
+        Binding("escape", "back"),
+        Binding("question_mark", "help"),
+        Binding("q,ctrl+c", "app.quit"),
+    ]
+
+    def __init__(self, command: Session, *, logo: bool) -> None:
+        super().__init__()
+        self._aws, self._lab, self._keys = AwsPanel(command), LabPanel(command), Static(id="keys")
+        self._path, self._logo = (
+            config_path(command.environ),
+            "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}") if logo else "hsmctl",
+        )
+
+    def compose(self) -> ComposeResult:
+        """The name, the panels, where the settings go, and the keys."""
+        home = Path.home()
+        path = "~" / self._path.relative_to(home) if self._path.is_relative_to(home) else self._path
+        with VerticalScroll(can_focus=False), VerticalGroup(id="welcome"):
+            yield Static(self._logo, id="logo")
+            title = (("The operator's console for AWS CloudHSM", TextRole.STRONG),)
+            says = (("No configuration found. Choose how to start.", TextRole.MUTED),)
+            yield Static(content([title, says]), id="title")
+            yield HorizontalGroup(self._aws, self._lab)
+            saved = f"Settings are saved in {path}. They hold no credentials."
+            yield Static(content([((saved, TextRole.MUTED),)]), id="saved")
+        yield self._keys
+
+    def action_submit(self) -> None:
+        """Press the button of the panel that has the focus."""
+        (self._lab if self._lab.has_focus_within else self._aws).submit()
+
+    def action_lab(self) -> None:
+        """Go to the lab's choices."""
+        self.set_focus(self.query_one("#scenario"))
+
+    def action_back(self) -> None:
+        """Go to the profiles; from their panel, go on without saving a context."""
+        if self._lab.has_focus_within:
+            self.set_focus(self.query_one("#profile"))
+        else:
+            self._aws.skip()
+
+    def action_help(self) -> None:
+        """Explain contexts and the lab."""
+        self.app.push_screen(TextWindow("First start", [((line, TextRole.PLAIN),) for line in _HELP]))
+
+    @on(DescendantFocus)
+    def _show_keys(self, event: DescendantFocus) -> None:
+        if self._lab in event.widget.ancestors:
+            keys = {"↑↓": "Choose", "enter": "Start the lab", "esc": "Connect to AWS", "?": "Help", "q": "Quit"}
+        else:
+            keys = {"tab": "Next", "^j": "Save and connect", "esc": "Don't save"}
+            keys |= {} if isinstance(event.widget, Input) else {"L": "Try the lab", "?": "Help", "q": "Quit"}
+        pairs = (((f" {key} ", TextRole.KEY), (f"{does} ", TextRole.PLAIN)) for key, does in keys.items())
+        self._keys.update(content([[span for pair in pairs for span in pair]]))
+
+
+class FirstStartApp(BaseApp[Mapping[str, str]]):
+    """Returns the shared options that name what was chosen; None if the user has quit."""
+
+    CSS_PATH = ["hsmctl.tcss", "first_start.tcss"]  # noqa: RUF012 - Textual's
+    ENABLE_COMMAND_PALETTE = False
+
+    def __init__(
+        self, command: Session, *, theme: str = "", ascii_only: bool = False, handles_signals: bool = False
+    ) -> None:
+        super().__init__(theme, ascii_only=ascii_only)
+        self._command, self._handles_signals = command, handles_signals
+
+    def on_mount(self) -> None:
+        """Show the screen, and handle signals."""
+        self.push_screen(FirstStartScreen(self._command, logo=not self._fallback.enabled))
+        if self._handles_signals:
+            handle_signals(self)
+
+    def on_chosen(self, event: Chosen) -> None:
+        """End with the choice."""
+        self.exit(event.options)

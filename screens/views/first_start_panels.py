@@ -1,0 +1,310 @@
+"""The two panels of the first start: connect to AWS, or try the lab."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
+
+from hsmctl.screens.state.background_threads import call, stream
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.panel import Panel
+from textual import on, work
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+from textual.containers import HorizontalGroup
+from textual.content import Content
+from textual.events import Key
+from textual.message import Message
+from textual.widgets import Button, Input, Select, Static
+
+from hsmctl.aws.partition import known_regions
+from hsmctl.base.aws_profiles import AwsProfile, described_profiles
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings import Context, Flags
+from hsmctl.base.settings_default import save_first_context
+from hsmctl.base.settings_loader import LAB, config_path, load
+from hsmctl.base.text_format import counted, printable, some
+
+if TYPE_CHECKING:
+    from hsmctl.cli.session import Session
+
+_PAUSE = 0.4
+"""Seconds that a profile and a region must stay chosen before AWS is asked."""
+_ENVIRONMENT = AwsProfile(name="", sign_in="environment or role")
+
+
+class Chosen(Message):
+    """The user has chosen how to start."""
+
+    def __init__(self, **options: str) -> None:
+        super().__init__()
+        self.options: Mapping[str, str] = options
+
+
+class ChoiceList(Choice):
+    """Choices one below the other: up and down choose, and letters are left to the screen."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("down,j", "step(1)"),
+        Binding("up,k", "step(-1)"),
+        Binding("enter", "take"),
+    ]
+
+    class Taken(Message):
+        """Enter was pressed."""
+
+    def on_key(self, event: Key) -> None:
+        """Do not choose by letters, as a form does."""
+        event.prevent_default()
+
+    def action_take(self) -> None:
+        """Say that the choice is made."""
+        self.post_message(self.Taken())
+
+    def action_step(self, by: int) -> None:
+        """Choose the next or the previous one."""
+        values = [option.value for option in self.options]
+        self.choose(values[(values.index(self.value) + by) % len(values)])
+
+
+class AwsPanel(Panel):
+    """Profile, region, name and access of the first context, and what AWS answers to them."""
+
+    def __init__(self, command: Session) -> None:
+        self._command, environ = command, command.environ
+        self._unread: list[Spans] = []
+        try:
+            found = described_profiles(environ)
+        except HsmctlError as error:
+            found, self._unread = (), _error_lines(error)
+        super().__init__("Connect to AWS", note="profiles of the AWS CLI" if found else "", id="aws")
+        has_key = "AWS_ACCESS_KEY_ID" in environ
+        self._profiles = {each.name: each for each in ((_ENVIRONMENT, *found) if has_key or not found else found)}
+        usual = ("" if has_key else environ.get("AWS_PROFILE"), "default", *self._profiles)
+        first = self._profiles[next(name for name in usual if name in self._profiles)]
+        options = [Option(each.name, printable(each.name) or "none", each.sign_in) for each in self._profiles.values()]
+        self._profile: Choice | Select[str] = (
+            ChoiceList(options, first.name)
+            if len(options) <= MOST_CHOICES
+            else _select({each.value: f"{each.name}  {each.meaning}" for each in options}, first.name)
+        )
+        self._profile.id = "profile"
+        self._usual_region = environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION")
+        regions = (*known_regions(), self._usual_region, *(each.region for each in found))
+        self._region = _select({name: name for name in regions if name}, self._usual_region or first.region or None)
+        self._proposed = _context_name(first.name)
+        self._name_input = Input(self._proposed, compact=True)
+        self._read_only = Check("Read-only: refuse all changes", value=True, compact=True)
+        self._said = Detail(classes="said")
+        self._accounts: dict[tuple[str | None, str | None], str] = {}
+        """The account that AWS has named for a profile and a region."""
+
+    def compose(self) -> ComposeResult:
+        """The fields, the answer of AWS, and the button."""
+        fields = self._profile, self._region, self._name_input, self._read_only
+        for label, control in zip(("Profile", "Region", "Save as", "Access"), fields, strict=True):
+            yield HorizontalGroup(Static(label, classes="label"), control, classes="field")
+        yield self._said
+        yield HorizontalGroup(Button("Save and connect", variant="primary", compact=True), classes="buttons")
+
+    def on_mount(self) -> None:
+        """Ask AWS about the first choice."""
+        self._sign_in()
+
+    @on(Button.Pressed)
+    @on(Input.Submitted)
+    def submit(self) -> None:
+        """Save the context, also if AWS has not answered, and go on in it."""
+        context = self._context_chosen
+        if not context.region:
+            self.screen.set_focus(self._region)
+            self._region.expanded = True
+            return
+        try:
+            save_first_context(config_path(self._command.environ), context)
+        except HsmctlError as error:
+            self.workers.cancel_node(self)
+            _say(self._said, _error_lines(error))
+            self.screen.set_focus(self._name_input)
+        else:
+            self.post_message(Chosen(context=context.name))
+
+    def skip(self) -> None:
+        """Go on with this profile and region, without a context."""
+        chosen = {"profile": self._context_chosen.profile, "region": self._context_chosen.region}
+        self.post_message(Chosen(**{option: value for option, value in chosen.items() if value}))
+
+    @property
+    def _context_chosen(self) -> Context:
+        profile, region = str(self._profile.value) or None, self._region.selection
+        return Context(
+            name=self._name_input.value.strip(),
+            profile=profile,
+            region=region,
+            account_id=self._accounts.get((profile, region)),
+            read_only=self._read_only.value,
+        )
+
+    @on(ChoiceList.Taken)
+    def _next_field(self) -> None:
+        self.screen.set_focus(self._name_input if self._region.selection else self._region)
+
+    @on(Choice.Chosen)
+    @on(Select.Changed, "#profile")
+    def _profile_changed(self) -> None:
+        """Follow with the region, and with the name unless one was typed."""
+        profile = self._profiles[str(self._profile.value)]
+        if self._name_input.value == self._proposed:
+            self._name_input.value = self._proposed = _context_name(profile.name)
+        if profile.region and not self._usual_region:
+            self._region.value = profile.region
+        self._sign_in()
+
+    @on(Select.Changed)
+    def _selected(self) -> None:
+        self._sign_in()
+
+    @work(exclusive=True, description="")
+    async def _sign_in(self) -> None:
+        context = self._context_chosen
+        if self._unread or not context.region:
+            _say(self._said, self._unread or [_line(Mark.UNPROVEN, "Choose the region of your clusters")])
+            return
+        if self._profiles[context.profile or ""].prompts:
+            _say(self._said, [_line(Mark.UNPROVEN, "Not tried yet: this profile may ask for a code or a password")])
+            return
+        _say(self._said, [_line(Mark.PENDING, "Signing in")])
+        await asyncio.sleep(_PAUSE)
+        lines: list[Spans] = []
+        try:
+            settings = load(Flags(profile=context.profile, region=context.region), self._command.environ)
+            account = await call(lambda: self._command.connected(settings).account)
+            self._accounts[context.profile, context.region] = number = (await call(account.caller)).account
+            lines.append(_line(Mark.REPORTED, f"Signed in to account {number}"))
+            _say(self._said, lines)
+            names = [each.name or each.cluster_id for each in await call(account.clusters)]
+            found = f"{counted(len(names), 'cluster')} found: {some(names)}"
+            lines.append(_line(Mark.REPORTED, found if names else f"No cluster in {context.region} yet"))
+        except HsmctlError as error:
+            lines += _error_lines(error)
+        _say(self._said, lines)
+
+
+class _Start(NamedTuple):
+    """A way to start the lab."""
+
+    name: str
+    says: str
+    fault: str = ""
+    key: str | None = None
+    """The seed key that the fault is about."""
+
+
+_KEPT, _HEALTHY, _EMPTY = "kept", "healthy", "empty"
+_STARTS = {
+    _KEPT: _Start("The lab as you left it", "This machine has a lab already. Its keys and faults stay."),
+    _HEALTHY: _Start("A healthy cluster", "3 HSMs in 3 AZs with 200 keys. In the lab, L injects faults."),
+    "key": _Start(
+        "A missing key", "One HSM lacks a key. Find it, then follow the next steps.", "key-missing", "db-kek-000"
+    ),
+    "client": _Start("A blocked client", "A client cannot reach the HSMs. Find the hop that blocks it.", "net-group"),
+    _EMPTY: _Start("No cluster: create one", "Subnets and a client host. Press + there to create a cluster."),
+}
+
+
+class LabPanel(Panel):
+    """What the lab is to start with, and the progress of its start."""
+
+    def __init__(self, command: Session) -> None:
+        super().__init__("Try the lab", id="lab")
+        self._connection = command.without_context
+        exists = (self._connection.settings.lab_home / "context.toml").exists()
+        left_out = _EMPTY if exists else _KEPT
+        options = [Option(value, each.name) for value, each in _STARTS.items() if value != left_out]
+        self._scenario = ChoiceList(options, _KEPT if exists else "key")
+        self._scenario.id = "scenario"
+        self._said, self._button = Detail(classes="said"), Button("Start the lab", compact=True)
+
+    def compose(self) -> ComposeResult:
+        """What the lab is, the choices, and the button."""
+        yield Static("A cluster on this machine.\nEmulated: no AWS, no cost.", classes="field")
+        yield Static("Start with", classes="label")
+        yield self._scenario
+        yield self._said
+        yield HorizontalGroup(self._button, classes="buttons")
+
+    def on_mount(self) -> None:
+        """Describe the first choice."""
+        self._describe()
+
+    @on(Choice.Chosen)
+    def _describe(self) -> None:
+        if not self._button.disabled:
+            _say(self._said, [((_STARTS[self._scenario.value].says, TextRole.MUTED),)])
+
+    @on(Button.Pressed)
+    @on(ChoiceList.Taken)
+    def submit(self) -> None:
+        """Start the lab, unless it is starting."""
+        if not self._button.disabled:
+            self.screen.set_focus(self._scenario)
+            self._button.disabled = True
+            self._start_lab()
+
+    @work(description="")
+    async def _start_lab(self) -> None:
+        starting = _line(Mark.PENDING, "Starting the lab")
+        _say(self._said, [starting])
+        try:
+            async for said in stream(partial(self._steps, self._scenario.value)):
+                _say(self._said, [starting, ((f"  {said[-1].lstrip(' 0123456789')}", TextRole.MUTED),)])
+        except HsmctlError as error:
+            _say(self._said, _error_lines(error))
+            self._button.disabled = False
+        else:
+            self.post_message(Chosen(context=LAB))
+
+    def _steps(self, chosen: str) -> Iterator[str]:
+        """Runs on a thread. A lab that exists keeps its options."""
+        from hsmctl.lab_client.lab import LabRunner
+        from hsmctl.lab_client.scenario import Clear, Inject, Scenario
+        from hsmctl.lab_client.values import LabFault, LabOptions
+
+        lab, start = self._connection.use(LabRunner), _STARTS[chosen]
+        options = lab.status().options or LabOptions()
+        yield from lab.up(options, empty=chosen in (_EMPTY, _KEPT))
+        if chosen not in (_EMPTY, _KEPT):
+            fault = Inject(LabFault(name=start.fault, key=start.key), min(2, options.hsms) if start.key else None, None)
+            steps = (Clear(None), fault) if start.fault else (Clear(None),)
+            for _ in lab.scenarios().play(Scenario(title=start.name, says="", steps=steps)):
+                yield "preparing the scenario"  # its own lines would give the answer away
+
+
+def _select(names: Mapping[str, str], value: str | None) -> Select[str]:
+    options = [(Content(printable(name)), each) for each, name in names.items()]
+    first = Select.NULL if value is None else value
+    return Select(options, prompt="Choose", value=first, allow_blank=value is None, compact=True)
+
+
+def _context_name(profile: str) -> str:
+    name = re.sub(r"[^A-Za-z0-9]+", "-", profile).strip("-")[:64]
+    return "aws" if name in ("", "default", LAB) else name
+
+
+def _line(mark: Mark, text: str) -> Spans:
+    return sign(mark), SPACE, (text, TextRole.PLAIN)
+
+
+def _error_lines(error: HsmctlError) -> list[Spans]:
+    return [_line(Mark.BAD, str(error)), (("  ", TextRole.PLAIN), (error.hint, TextRole.MUTED))]
+
+
+def _say(pane: Detail, lines: Sequence[Spans]) -> None:
+    pane.draw(lambda room: [part for line in lines for part in wrap_spans(line, room.width)])

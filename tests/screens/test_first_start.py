@@ -1,0 +1,95 @@
+"""Without a configuration, the UI saves a context for an AWS profile or starts the lab."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from hsmctl.screens.first_start import FirstStartApp
+from support.screens.stage import Stage
+from support.world import World
+
+from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.base.aws_profiles import described_profiles
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings import Context, Flags
+from hsmctl.base.settings_default import save_first_context
+from hsmctl.base.settings_loader import load
+from hsmctl.cli.output import Output
+from hsmctl.cli.session import Session
+
+PROFILES = """
+[default]
+aws_access_key_id = x
+mfa_serial = arn:aws:iam::111122223333:mfa/a
+[profile "prod [eu]"]
+sso_account_id = 111122223333
+region = eu-central-1
+[profile admin]
+role_arn = arn:aws:iam::111122223333:role/a
+source_profile = default
+"""
+
+
+def _environ(home: Path) -> dict[str, str]:
+    (home / "aws").write_text(PROFILES)
+    files = {"AWS_CONFIG_FILE": "aws", "HSMCTL_CONFIG": "new/config.toml", "HSMCTL_STATE_HOME": "state", "HOME": ""}
+    return {name: str(home / file) for name, file in files.items()}
+
+
+@asynccontextmanager
+async def _started(home: Path, world: World) -> AsyncIterator[Stage]:
+    environ = _environ(home)
+    command = Session(
+        out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}),
+        environ=environ,
+        playbook=playbook_of,
+        with_warnings=with_warnings,
+        connect=lambda settings, _: world.hsmctl(settings.context, folder=settings.state_folder),
+    )
+    app = FirstStartApp(command)
+    async with app.run_test(size=(80, 24)) as pilot:
+        yield Stage(app, pilot)
+
+
+async def test_the_context_is_read_only_and_pinned_to_the_account_that_answered(tmp_path: Path) -> None:
+    world = World()
+    async with _started(tmp_path, world) as stage:
+        await stage.sees("Choose the region")
+        await stage.pilot.press("down")
+        await stage.sees("eu-central-1", "Signed in to account", "1 cluster found")
+        await stage.pilot.press("ctrl+j")
+    context = load(Flags(), _environ(tmp_path)).context
+    assert stage.app.return_value == {"context": "prod-eu"}
+    assert (context.name, context.profile, context.region) == ("prod-eu", "prod [eu]", "eu-central-1")
+    assert (context.read_only, context.account_id) == (True, world.hsmctl().account.caller().account)
+
+
+async def test_a_file_that_appears_meanwhile_stays_and_escape_goes_on_without_saving(tmp_path: Path) -> None:
+    async with _started(tmp_path, World()) as stage:
+        (tmp_path / "new").mkdir()
+        (tmp_path / "new/config.toml").write_text("# mine")
+        await stage.pilot.press("down", "ctrl+j")
+        await stage.sees("overwritten")
+        await stage.pilot.press("escape")
+    assert (tmp_path / "new/config.toml").read_text() == "# mine"
+    assert stage.app.return_value == {"profile": "prod [eu]", "region": "eu-central-1"}
+
+
+def test_a_profile_that_may_prompt_is_known_also_by_its_source(tmp_path: Path) -> None:
+    found = [(each.name, each.sign_in, each.prompts) for each in described_profiles(_environ(tmp_path))]
+    assert found == [
+        ("default", "access key", True),
+        ("prod [eu]", "SSO, 111122223333", False),
+        ("admin", "role", True),
+    ]
+
+
+@pytest.mark.parametrize("name", ["", "lab", "a.b", 'a"]'])
+def test_a_name_that_no_context_can_have_writes_nothing(tmp_path: Path, name: str) -> None:
+    with pytest.raises(UsageError):
+        save_first_context(tmp_path / "config.toml", Context(name=name))
+    assert not list(tmp_path.iterdir())
