@@ -8,14 +8,13 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from signal import SIGHUP
 from typing import TYPE_CHECKING, Any, ClassVar, cast
 
-from hsmctl.screens.key_queue import KeyQueue
-from hsmctl.screens.signals import handle_signals, terminal_is_gone
+from hsmctl.screens.base_app import BaseApp
+from hsmctl.screens.signals import handle_signals
 from hsmctl.screens.state.background_commands import BackgroundCommands
 from hsmctl.screens.state.background_threads import call, start
-from hsmctl.screens.state.command_list import FLEET, HSM, OVERVIEW
+from hsmctl.screens.state.command_list import CEREMONY, FLEET, HSM, OVERVIEW
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import keep_last_known
@@ -34,23 +33,18 @@ from hsmctl.screens.views.fleet import FleetScreen
 from hsmctl.screens.views.overall_screen import OverallScreen
 from hsmctl.screens.views.registry import commands_by_screen, screen_class
 from hsmctl.screens.widgets.command_palette import CommandProvider
-from hsmctl.screens.widgets.glyph import AsciiFilter
-from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS, THEMES, WINDOW_CSS, mixed_colours
+from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 from textual import on
-from textual.app import App
 from textual.command import Provider
 from textual.events import Event, Key, Paste
-from textual.filter import LineFilter
 from textual.screen import Screen
 from textual.signal import Signal
-from textual.worker import WorkerFailed
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions
-    from rich.console import RenderableType
     from textual.timer import Timer
 
     from hsmctl.aws.cluster import Cluster
@@ -72,15 +66,12 @@ _FRAME_WRITTEN = 0.005
 """Seconds for Textual's thread to write the first frame; it would wait while this one works."""
 
 
-class HsmctlApp(App[None]):
+class HsmctlApp(BaseApp[None]):
     """The terminal UI of hsmctl."""
 
-    TITLE = "hsmctl"
     CSS_PATH = "hsmctl.tcss"
     COMMANDS: ClassVar[set[type[Provider] | Callable[[], type[Provider]]]] = {CommandProvider}
     ENABLE_COMMAND_PALETTE = True
-    _begun: str | None = None
-    """The first theme; None until Textual knows it, empty once it is applied."""
 
     def __init__(
         self,
@@ -104,9 +95,9 @@ class HsmctlApp(App[None]):
 
         `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
         """
-        super().__init__()
         self._preferences_file = PreferencesFile(connection.settings.state_folder / "ui.json")
         self.preferences = self._preferences_file.load()
+        super().__init__(theme or self.preferences.theme, ascii_only=ascii_only)
         self.changed: Signal[FleetState] = Signal(self, "fleet")
         self.other_contexts = other_contexts
         """None where the context cannot be changed, as in a screenshot."""
@@ -116,18 +107,10 @@ class HsmctlApp(App[None]):
         self._keys = dict(keymap or {})
         self.approval_file = ""
         """The file of the last quorum approval that was requested or signed here."""
-        self.key_queue = KeyQueue(self, self._deliver)
         self._timer: Timer | None = None
         self.every = self.usual_interval if every is None else every
         """Refresh interval in seconds; 0 means only by hand."""
         self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
-        for ours in THEMES:
-            self.register_theme(ours)
-        known = self.preferences.theme in self.available_themes
-        self.theme = theme or (self.preferences.theme if known else DARK.name)
-        self._begun = self.theme
-        self.stylesheet.set_variables(self.get_css_variables())
-        self._fallback = AsciiFilter(enabled=ascii_only)
         self._handles_signals = handles_signals
         self._last: Location | None = None
         self._start_on = start_on
@@ -148,11 +131,6 @@ class HsmctlApp(App[None]):
     def current_screen(self) -> BaseScreen:
         """The current screen, or the one below the open windows."""
         return next(screen for screen in reversed(self.screen_stack) if isinstance(screen, BaseScreen))
-
-    @property
-    def bug(self) -> BaseException | None:
-        """The exception that ended the app, if any."""
-        return self._exception.error if isinstance(self._exception, WorkerFailed) else self._exception
 
     @property
     def last_cluster(self) -> Cluster | None:
@@ -177,12 +155,10 @@ class HsmctlApp(App[None]):
             self.screen.move(self.sessions)
 
     async def on_event(self, event: Event) -> None:
-        """Put keys into the queue. One that comes back unused is dropped: another screen may be open by now."""
-        if not isinstance(event, Key | Paste):
-            await super().on_event(event)
-        elif not event.is_forwarded:
+        """Stay on the first screen once the user has begun to type."""
+        if isinstance(event, Key | Paste):
             self._start_on = ""
-            await self.key_queue.put(event)
+        await super().on_event(event)
 
     def start_timer(self) -> None:
         """Start to refresh at the interval, or restart."""
@@ -230,33 +206,9 @@ class HsmctlApp(App[None]):
 
                 keep_last_known(session.connection, last_known(session.fleet))
 
-    def panic(self, *renderables: RenderableType) -> None:
-        """Exit when Textual cannot read keys: quietly if the terminal is gone, else with Textual's message."""
-        if terminal_is_gone():
-            self.exit(return_code=128 + SIGHUP)
-        else:
-            super().panic(*renderables)
-
     def get_default_screen(self) -> Screen[None]:
         """Return the fleet screen, which is always at the bottom of the stack."""
         return FleetScreen(self.sessions)
-
-    def get_css_variables(self) -> dict[str, str]:
-        """Return the theme's colours and those derived from them; none before Textual knows the theme."""
-        if self._begun is None:
-            return {}
-        variables = super().get_css_variables()
-        return {**variables, **mixed_colours(self.current_theme, variables)}
-
-    def refresh_css(self, animate: bool = True) -> None:  # noqa: FBT001, FBT002 - Textual's signature
-        """Apply the styles again; not for the first theme, because that would parse all styles twice."""
-        begun, self._begun = self._begun, ""
-        if begun != self.theme:
-            super().refresh_css(animate)
-
-    def get_line_filters(self) -> list[LineFilter]:
-        """Return the filters for all lines on their way to the terminal."""
-        return [*super().get_line_filters(), *((self._fallback,) if self._fallback.enabled else ())]
 
     def on_mount(self) -> None:
         """Set the keys, and handle signals."""
@@ -338,6 +290,11 @@ class HsmctlApp(App[None]):
             words = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
             self.notify(words, markup=False)
 
+    def action_new(self) -> None:
+        """Open the wizard for a new cluster."""
+        self.go(CEREMONY.name, None)
+        self.current_screen.call_later(self.current_screen.take_over, "begin", "")
+
     def action_stop(self) -> None:
         """Stop waiting for answers; running changes continue."""
         for worker in list(self.workers):
@@ -374,17 +331,6 @@ class HsmctlApp(App[None]):
     @property
     def _default_interval(self) -> float:
         return LAB_EVERY if all(session.lab for session in self.sessions.members) else AWS_EVERY
-
-    async def _deliver(self, event: Key | Paste) -> None:
-        """Run the binding of a key at once; if it has none, send it to the widget with the focus."""
-        self.app_focus = True
-        if not (isinstance(event, Key) and await self._run_binding(event)):
-            await super().on_event(event)
-
-    async def _run_binding(self, key: Key) -> bool:
-        if self.focused and self.focused.check_consume_key(key.key, key.character):
-            return False
-        return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
 
     def _start(self, work: Callable[[], Any], group: str) -> None:
         """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
@@ -423,10 +369,6 @@ class HsmctlApp(App[None]):
         for cluster in session.due_checks():
             self.check(cluster)
         await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())
-
-    def _fatal_error(self) -> None:
-        """Exit without Textual's traceback: it prints local variables, which may hold passwords."""
-        self._close_messages_no_wait()
 
     def _load_screens(self) -> None:
         """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
@@ -471,6 +413,8 @@ class HsmctlApp(App[None]):
                 self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
                 return None
             about, name = (session, cluster), f"{name} {cluster.cluster_id}"
+        elif noun == CEREMONY.name:  # without a cluster it creates one
+            about, name = (session, cluster), f"{name} {cluster.cluster_id if cluster else ''}"
         if name in self._kept:
             return self._kept[name]
         screen: BaseScreen = kind(*about, item or "") if noun == HSM.name else kind(*about)

@@ -170,6 +170,7 @@ _KEYCAPS = {
     "ctrl+d": "^d",
     "right": "→",
     "escape": "esc",
+    "ctrl+j": "^j",
     "ctrl+p": "^p",
     "ctrl+q": "^q",
     "ctrl+s": "^s",

@@ -38,7 +38,7 @@ TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
 
 ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes", "problems")
 HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(takes=ArgumentKind.HSM)
-CEREMONY = _of_cluster("ceremony", "Initialization", "I", "initialize and activate a cluster", "init")
+CEREMONY = _of_cluster("ceremony", "Initialization", "I", "create a cluster, or finish the selected one", "init")
 OPERATION = _screen("operation", "Operations", "x", "show changes and their progress")
 POSTURE = _of_cluster("posture", "Posture", "A", "check a cluster and its AWS account as an auditor does")
 KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported keys")
@@ -184,13 +184,8 @@ SINCE = UiCommand(name="since", help="show events since then: 24h, 7d, or a time
 UNTIL = UiCommand(name="until", help="show events until this time; by default until now, live", takes=ArgumentKind.TIME)
 SESSIONS = UiCommand(name="sessions", help="show or hide logins and logouts", key="e")
 ALARMS = UiCommand(name="alarms", help="show only alarms (deleted, opened, failed), or all events", key="w")
-CREATE = UiCommand(
-    name="create",
-    key="plus",
-    help="create a cluster; then :ceremony initializes it",
-    form=("cluster", "create"),
-    changes=True,
-)
+CREATE = form_command("create", "create a cluster without HSMs, or from a backup", "cluster", "create")
+NEW = UiCommand(name="new", label="new cluster", help="create a cluster step by step", key="plus", of_app=True)
 INJECT = UiCommand(name="inject", help="inject a fault at the selected HSM", key="i", takes=ArgumentKind.FAULT)
 CLEAR = UiCommand(name="clear", help="clear a fault, or all", key="C", takes=ArgumentKind.IN_FORCE)
 PLAY = UiCommand(name="play", help="play a scenario", key="P", takes=ArgumentKind.SCENARIO)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.command import UiCommand, needs_initialization
-from hsmctl.screens.state.command_list import CEREMONY, CHECK, CREATE, DESCRIBE, FILTER, FIX, MORE, OPEN, REFRESH
+from hsmctl.screens.state.command_list import CEREMONY, CHECK, CREATE, DESCRIBE, FILTER, FIX, MORE, NEW, OPEN, REFRESH
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
@@ -33,7 +33,7 @@ class FleetScreen(OverallScreen):
     """The first screen."""
 
     CSS_PATH = None
-    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, CHECK, CREATE)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, CHECK, CREATE, NEW)
 
     def __init__(self, sessions: SessionGroup) -> None:
         self.clusters: Table[Cluster] = Table((), lambda cluster: cluster.cluster_id, id="clusters")
@@ -70,9 +70,9 @@ class FleetScreen(OverallScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line."""
         if self.cluster is None:
-            return (*((DESCRIBE,) if self.fleet.error else ()), CREATE, REFRESH, MORE)
+            return (*((DESCRIBE,) if self.fleet.error else ()), NEW, REFRESH, MORE)
         first = CEREMONY if needs_initialization(self) else FIX if self.problem else CHECK
-        return OPEN, first, CREATE, FILTER, MORE
+        return OPEN, first, NEW, FILTER, MORE
 
     def body(self) -> ComposeResult:
         """The verdict and the clusters, which is all that the first frame shows."""

@@ -1,203 +1,54 @@
-"""Initialize a cluster step by step: each step shows what it does, what to check and what was found.
+"""The wizard for a new cluster: the steps of `cluster up` on the left, the selected one on the right.
 
-The progress is read from AWS and from the files saved on this machine. So leaving and coming back, even in another
-process, continues at the same step.
+It also finishes a cluster that exists, all at once or one step at a time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from datetime import datetime
+from functools import partial
+from itertools import chain
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage, read_progress
 from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE, HELP, LINE, NET, OPEN, OPERATION
+from hsmctl.screens.state.command_list import BACK, DESCRIBE, KEY, NEW, OPERATION, OVERVIEW
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.views.base_screen import Description
-from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import fact_lines, note_lines
+from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.views.base_screen import BaseScreen, Description
+from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, exposure_lines, step_lines, summary
+from hsmctl.screens.views.plan_change import confirm_and_resume
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
+from hsmctl.screens.widgets.detail import Detail, heading
 from hsmctl.screens.widgets.facts import error_details
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, sign
+from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.step_list import StepList
 from textual import work
+from textual.app import ComposeResult
 from textual.geometry import Size
+from textual.widgets import ProgressBar
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.change.rules.operation import Operation
-from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
-from hsmctl.connection import Connection
-from hsmctl.initialization.initialization import Initializations
-from hsmctl.state.rules.initialization import Initialization
-from hsmctl.status.unfinished import UnfinishedWorkFinder
+from hsmctl.base.text_format import lasting
+from hsmctl.cluster.rules.initialization import InitializationStep
+from hsmctl.initialization.rules.up_steps import NOUN
 
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StepView:
-    """One step."""
-
-    number: int
-    title: str
-    command: str
-    """The UI command that does it."""
-    does: str
-    check: str
-    """What to check before continuing."""
-
-
-STEP_VIEWS = (
-    StepView(
-        number=1,
-        title="create the first HSM",
-        command="first_hsm",
-        does="Creates an HSM. It generates a key pair and a certificate signing request (CSR).",
-        check="Do not replace this HSM until the cluster is initialized: a new HSM has a different CSR.",
-    ),
-    StepView(
-        number=2,
-        title="save CSR and certificates",
-        command="csr",
-        does="Saves what AWS shows only until the cluster is initialized.",
-        check="The fingerprint must be the same on every machine.",
-    ),
-    StepView(
-        number=3,
-        title="verify the hardware",
-        command="verify",
-        does="Checks both certificate chains against the root certificates, and that the CSR has the HSM's key.",
-        check="Get the root certificates from AWS and the manufacturer, not from this screen. Skipping is recorded.",
-    ),
-    StepView(
-        number=4,
-        title="sign the CSR with your CA",
-        command="sign",
-        does="Signs with a key file, a key on a token or a new CA, or takes a certificate from --signed-cert.",
-        check="Compare the fingerprints below with a second person. The CA's private key is never stored here.",
-    ),
-    StepView(
-        number=5,
-        title="initialize the cluster",
-        command="submit",
-        does="Sends certificate and trust anchor to AWS (InitializeCluster). They cannot be changed later.",
-        check="Every client will trust this anchor. To confirm, type the last 6 characters of the cluster's id.",
-    ),
-    StepView(
-        number=6,
-        title="set the first admin's password",
-        command="activate",
-        does="Saves the new passwords in two places, sets them on the HSM and tests a login. If a client host "
-        "does not know the cluster yet, run :configure and :install_ca first.",
-        check="Until then, anybody who can reach the HSM can set it. A lost password cannot be recovered.",
-    ),
+UP = form_command("up", "create a cluster that applications can use, or finish one", "cluster", "up")
+PROCEED = UiCommand(
+    name="proceed", label="continue", help="plan all steps that are left, or resume them", key="ctrl+j", changes=True
 )
-_AT = {
-    InitializationStep.NO_HSM: 1,
-    InitializationStep.NO_CSR: 1,
-    InitializationStep.CSR: 3,
-    InitializationStep.CHANGED: 2,
-    InitializationStep.VERIFIED: 4,
-    InitializationStep.SIGNED: 5,
-    InitializationStep.SUBMITTED: 5,
-    InitializationStep.INITIALIZED: 6,
-    InitializationStep.ACTIVE: 7,
-}
-"""The step that follows from the cluster's state; 7 means that all steps are done."""
-
-
-STANDS = {
-    InitializationStep.NO_HSM: "it has no HSM yet",
-    InitializationStep.NO_CSR: "its HSM has no signing request (CSR) yet",
-    InitializationStep.CSR: "its signing request (CSR) is not verified yet",
-    InitializationStep.CHANGED: "its CSR has changed",
-    InitializationStep.VERIFIED: "the CSR is verified but not signed yet",
-    InitializationStep.SIGNED: "the CSR is signed; the certificate is not sent to AWS yet",
-    InitializationStep.SUBMITTED: "AWS is checking the certificate",
-    InitializationStep.ACTIVE: "initialized and activated; nothing left to do",
-    InitializationStep.OTHER: "no initialization step is possible now",
-}
-"""The state in words. Critical states have their own text."""
-
-
-def current_step(status: InitializationStatus, initialization: Initialization) -> int:
-    """Return the number of the current step; 0 if the cluster's state is not part of the initialization."""
-    if status.stage is InitializationStep.CSR and not initialization.csr_sha256:
-        return 2
-    return _AT.get(status.stage, 0)
-
-
-def step_mark(step: StepView, status: InitializationStatus, initialization: Initialization) -> Mark | None:
-    """Return the symbol of a step; None if it is not its turn yet."""
-    here = current_step(status, initialization)
-    if step.number < here:
-        unverified = step.command == "verify" and not initialization.statements
-        known = Mark.UNPROVEN if unverified else Mark.PROVED if step.command == "verify" else Mark.REPORTED
-        return Mark.ATTENTION if unverified and initialization.unverified else known
-    if step.number > here:
-        return None
-    if status.critical or status.stage is InitializationStep.CHANGED:
-        return Mark.BAD
-    return Mark.PENDING if status.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED) else Mark.ATTENTION
-
-
-def step_result(step: StepView, status: InitializationStatus, initialization: Initialization) -> str:
-    """Return the result of a step in a few words."""
-    if step.number == current_step(status, initialization):
-        waits = {InitializationStep.NO_CSR: "waiting for the HSM", InitializationStep.SUBMITTED: "waiting for AWS"}
-        return waits.get(status.stage, "next" if not status.critical else "NOW: this state is not safe")
-    told = {
-        "csr": f"SHA-256 {initialization.csr_sha256[:16]}…" if initialization.csr_sha256 else "",
-        "verify": "UNVERIFIED: " + initialization.unverified if initialization.unverified else "both chains are valid",
-        "sign": f"by {initialization.signed_by}" if initialization.signed_by else "not done on this machine",
-        "submit": f"{initialization.submitted_at:%Y-%m-%d %H:%M} UTC" if initialization.submitted_at else "",
-    }
-    done = step.number < current_step(status, initialization)
-    known = step.command != "verify" or initialization.statements or initialization.unverified
-    return (told.get(step.command, "") if known else "not done on this machine") if done else ""
-
-
-def step_lines(step: StepView, initialization: Initialization, width: int, *, done: bool) -> Iterator[Spans]:
-    """Show what a step does, what to check before it, and the fingerprints to compare."""
-    yield ((f" STEP {step.number}  {step.title}", TextRole.STRONG),)
-    yield from note_lines((" ", TextRole.PLAIN), step.does, width)
-    if not done:
-        yield from note_lines(sign(Mark.ATTENTION), step.check, width)
-    prints = {
-        "csr": (("CSR", initialization.csr_sha256),),
-        "sign": (("certificate", initialization.signed_sha256), ("trust anchor", initialization.anchor_sha256)),
-        "submit": (("certificate", initialization.signed_sha256), ("trust anchor", initialization.anchor_sha256)),
-    }
-    for name, digest in prints.get(step.command, ()):
-        if digest:
-            yield ()
-            yield ((f" {name}, SHA-256", TextRole.MUTED),)
-            yield from fingerprint_lines(digest)
-    if step.command == "verify":
-        for sentence in initialization.statements:
-            what, _, digest = sentence.partition(", SHA-256 ")
-            yield ()
-            yield from note_lines(sign(Mark.PROVED), what, width)
-            yield from fingerprint_lines(digest)
-        if initialization.unverified:
-            yield from fact_lines([("UNVERIFIED", initialization.unverified)])
-
-
-def fingerprint_lines(digest: str) -> Iterator[Spans]:
-    """Show a fingerprint in groups of four characters, to read it to a second person."""
-    digits = digest.replace(":", "").lower()
-    groups = [digits[index : index + 4] for index in range(0, len(digits), 4)]
-    for start in range(0, len(groups), 8):
-        yield ("    ", TextRole.PLAIN), ("  ".join(groups[start : start + 8]), TextRole.STRONG)
-
-
-_OWN = (
+BEGIN = NEW._replace(name="begin", help="begin another cluster", of_app=False)
+_SINGLE = (
     form_command("first_hsm", "create the first HSM", "hsm", "add"),
     form_command("csr", "save the CSR and certificates of the HSM", "cluster", "init", "csr"),
     form_command("verify", "verify the HSM's certificates against the root certificates", "cluster", "init", "verify"),
@@ -210,32 +61,45 @@ _OWN = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InitializationState:
-    """How far the initialization is."""
+class InitializationScreen(BaseScreen):
+    """The way of one cluster from nothing to usable."""
 
-    status: InitializationStatus
-    initialization: Initialization
-    transcript: tuple[str, ...]
-    interrupted: tuple[Operation, ...]
-    """Interrupted operations of this cluster."""
-    at: datetime
-
-
-class InitializationScreen(ClusterBaseScreen):
-    """The initialization of one cluster."""
-
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, PROCEED, BEGIN, UP, *_SINGLE)
     reload_seconds = 30.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, NET, LINE, HELP)
 
-    def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._known: InitializationState | None = None
+    def __init__(self, session: ContextSession, cluster: Cluster | None) -> None:
+        """Without a cluster it shows the last new one that is unfinished, or the steps of one that is still to come."""
+        self._given = cluster
+        self._known: ClusterProgress | None = None
         self._error: HsmctlError | None = None
         self._seen: object = None
-        """The cluster and changes at the time of the last reading."""
-        self.steps: Table[StepView] = Table(self._columns(), lambda step: step.number, id="steps")
-        super().__init__(session, cluster, self.steps)
+        """The clusters and changes at the time of the last reading."""
+        self._put_aside = ""
+        """The operation that is not shown, because the user wants another cluster."""
+        self._reminded_of = ""
+        self._stale = False
+        columns = (
+            TableColumn[Stage](heading=("STEP",), text=lambda stage: TEXTS[stage].title, width=18),
+            TableColumn[Stage](heading=("RESULT",), text=lambda stage: summary(stage, self._progress), width=30),
+        )
+        self.steps = StepList(columns, self._in_list)
+        self._count, self._bar = Detail(id="count"), ProgressBar(len(Stage), show_eta=False, show_percentage=False)
+        self._exposure, self._ways = Detail(id="exposure", classes="-warn"), Detail(id="ways")
+        super().__init__(session, self.steps)
+        self._step_panel = Panel("", self.detail, self._exposure, self._ways, id="step")
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster, once it exists."""
+        return self._progress.cluster or self._given
+
+    @property
+    def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
+        """The cluster's name, once it has one."""
+        if self._given:
+            return (cluster_name(self._given), OVERVIEW), *super().crumbs
+        operation = self._progress.operation
+        return ((f"New cluster: {operation.plan.confirmed_by}" if operation else "New cluster", self.opened_by),)
 
     @property
     def data_time(self) -> datetime | None:
@@ -245,173 +109,248 @@ class InitializationScreen(ClusterBaseScreen):
     @property
     def selected_id(self) -> str | None:
         """The fingerprint to compare now."""
-        if self._known is None:
-            return None
-        initialization = self._known.initialization
-        return initialization.signed_sha256 or initialization.csr_sha256 or self._cluster.cluster_id
+        stored = self._progress.initialization
+        return stored.signed_sha256 or stored.csr_sha256 or stored.cluster_id or None
+
+    @property
+    def current_commands(self) -> tuple[UiCommand, ...]:
+        """The commands in the key line."""
+        if self._under_way:
+            return OPERATION, DESCRIBE, BACK
+        return (PROCEED, DESCRIBE, BACK) if self._progress.current else (OVERVIEW, KEY, BEGIN, DESCRIBE)
+
+    def body(self) -> ComposeResult:
+        """The verdict, the steps with their progress, and the selected step."""
+        yield self.verdict
+        yield Area(Panel("Steps", self.steps, self._count, self._bar, id="list"), self._step_panel, id="wizard")
 
     def on_mount(self) -> None:
-        """Read the progress."""
+        """Show the steps; their progress is being read."""
         super().on_mount()
-        self.steps.show(STEP_VIEWS)
-        self.verdict.draw(lambda room: self._verdict(room.width))
+        self.steps.show(tuple(Stage))
+        self._draw()
 
     def update_data(self, fleet: FleetState) -> None:
-        """Read the progress again when the cluster or a running change has changed."""
+        """Read the progress again when a cluster or a running change has changed."""
         super().update_data(fleet)
-        seen = (self.cluster, [(run.operation_id, run.done, run.running) for run in fleet.runs])
+        seen = fleet.clusters, [(run.operation_id, run.number, run.done, run.running) for run in fleet.runs]
         if seen != self._seen:
             self._seen = seen
-            self.read()
+            self.reload()
+
+    def reload(self) -> None:
+        """Read the progress again; a reading that is under way ends first."""
+        self._stale = True
+        if not any(each.node is self and each.group == "progress" and not each.is_finished for each in self.workers):
+            self._read()
 
     def describe(self, width: int) -> Description | None:
         """The selected step with the transcript so far, or the error."""
-        if self._known is None:
-            return error_details(self._error) if self._error else None
-        step = self.steps.current or STEP_VIEWS[0]
-        log: list[Spans] = [((line, TextRole.MUTED),) for line in self._known.transcript]
-        return step.title, [*self._evidence(step, width), (), *log]
+        if self._error:
+            return error_details(self._error)
+        stage = self.steps.current or Stage.PREPARE
+        return TEXTS[stage].title, [*self._in_full(stage, width), *self._transcript(width)]
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, and 1 as the number of HSMs to create."""
+        if form.path == UP.form:
+            unfinished = self.cluster if self._given or self._progress.current else None
+            return {"name": (self._name_of(unfinished),)} if unfinished else {}
         known = dict(super().form_values(form) or {})
         return known | ({"count": ("1",)} if form.path == ("hsm", "add") else {})
 
-    def action_open(self) -> None:
-        """Open the form of the current step; show details for any other step."""
-        step = self.steps.current
-        if self._known is None or step is None or step.number != self._now:
-            self.action_describe()
-        elif self._known.status.stage in (InitializationStep.NO_CSR, InitializationStep.SUBMITTED):
-            self.warn(f"wait for this step: {self._known.status.next}")
+    async def action_begin(self) -> None:
+        """Open the form for a new cluster, unless an unfinished one is shown for the first time."""
+        operation, unfinished = self._progress.operation, self._progress.open_operation
+        if self._given:
+            self.hsmctl_app.action_new()
+        elif unfinished and self._reminded_of != unfinished.operation_id:
+            self._reminded_of = unfinished.operation_id
+            self.notify("This cluster is not finished. To begin another one anyway, press + again.")
         else:
-            self.call_later(self.action_run, step.command)
+            if operation:
+                self._put_aside, self._known = operation.operation_id, None
+                self.reload()
+            await self.perform(UP)
+
+    async def action_proceed(self) -> None:
+        """Resume the interrupted operation, or plan all that is left."""
+        if self._under_way:
+            self.warn("It is running; x shows every step")
+        elif operation := self._progress.open_operation:
+            confirm_and_resume(self, operation)
+        else:
+            await self.perform(UP)
+
+    def action_open(self) -> None:
+        """Do the current step alone if it can be, else all that is left. After the last one, open the cluster."""
+        progress, stage = self._progress, self.steps.current
+        if self._known is None or self._under_way or (self._single_step and stage is not progress.current):
+            self.action_describe()
+        elif progress.current is None:
+            self.hsmctl_app.go(OVERVIEW.name, self.cluster)
+        elif single := self._single_step:
+            self.call_later(self.action_run, single)
+        else:
+            self.call_later(self.action_run, PROCEED.name)
 
     def action_refresh(self) -> None:
         """Ask AWS again."""
         super().action_refresh()
-        self.read()
+        self.reload()
 
-    def reload(self) -> None:
-        """Read the progress again."""
-        self.read()
-
-    @work(group="ceremony", exclusive=True)
-    async def read(self) -> None:
-        """Read the progress in the background and move the cursor to the current step."""
-        before = self._now
-        try:
-            self._known, self._error = await call(self._ask), None
-        except HsmctlError as error:
-            self._error = error
-        if self._now != before:
-            self.steps.select(min(max(1, self._now), len(STEP_VIEWS)))
-        self.steps.redraw()
-        self.verdict.refresh(layout=True)
-        self.detail.draw(self._detail)
-        self.update_header()
+    @work(group="progress", description="")
+    async def _read(self) -> None:
+        while self._stale:
+            self._stale, before = False, self._known.current if self._known else Stage.PREPARE
+            name, here = self._given.cluster_id if self._given else "", [run.operation_id for run in self.fleet.runs]
+            try:
+                found, self._error = await call(partial(read_progress, self.session.connection, name, here)), None
+                aside = found.operation is not None and found.operation.operation_id == self._put_aside
+                self._known = ClusterProgress(at=found.at) if aside else found
+            except HsmctlError as error:
+                self._error = error
+            if self._progress.current is not before or not self.steps.current:
+                self.steps.select(self._progress.current or Stage.MORE_HSMS)
+            self._draw()
 
     @property
-    def _now(self) -> int:
-        """The number of the current step; 0 if unknown."""
-        return current_step(self._known.status, self._known.initialization) if self._known else 0
+    def _progress(self) -> ClusterProgress:
+        return self._known or ClusterProgress()
 
-    def _ask(self) -> InitializationState:
-        connection, cluster = self.session.connection, self.cluster
-        name = cluster.cluster_id
-        return InitializationState(
-            status=connection.use(Initializations).standing(cluster),
-            initialization=connection.initializations.load(name),
-            transcript=connection.initializations.transcript(name),
-            interrupted=_interrupted_operations(connection, name, self.session.fleet.runs),
-            at=connection.clock.now(),
-        )
+    @property
+    def _run(self) -> RunningChange | None:
+        """The last change of this cluster that was started here."""
+        operation, cluster = self._progress.operation, self.cluster
+        for run in reversed(self.fleet.runs):
+            if (operation and run.operation_id == operation.operation_id) or (
+                run.plan.cluster_id == cluster.cluster_id
+                if cluster
+                else run.plan.noun == NOUN and not (self._put_aside and run.operation_id == self._put_aside)
+            ):
+                return run
+        return None
 
-    def _verdict(self, width: int) -> list[Spans]:
-        """The state of the cluster, then running and interrupted changes."""
-        if self._error is not None:
-            return note_lines(sign(Mark.UNREADABLE), f"{self._error} · press d for details", width)
+    @property
+    def _under_way(self) -> bool:
+        return self._run is not None and self._run.running
+
+    @property
+    def _single_step(self) -> str:
+        """The command for the next step alone; empty where only the whole plan leads on."""
+        progress = self._progress
+        if progress.open_operation or progress.status is None:
+            return ""
+        return {
+            InitializationStep.NO_HSM: "first_hsm",
+            InitializationStep.CSR: "verify" if progress.initialization.csr_sha256 else "csr",
+            InitializationStep.CHANGED: "csr",
+            InitializationStep.VERIFIED: "sign",
+            InitializationStep.SIGNED: "submit",
+            InitializationStep.INITIALIZED: "activate",
+        }.get(progress.status.stage, "")
+
+    def _name_of(self, cluster: Cluster) -> str:
+        """Return the cluster's name if no other has it, else its id."""
+        return cluster.name if cluster.name and len(self.fleet.called(cluster.name)) <= 1 else cluster.cluster_id
+
+    def _draw(self) -> None:
+        progress = self._progress
+        left = progress.usually_left
+        rest = f"about {lasting(left)} left " if left and not self.session.lab else ""
+        done = f" {sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())} of {len(Stage)} done"
+        self._count.draw(lambda room: [apart(((done, TextRole.PLAIN),), ((rest, TextRole.MUTED),), room.width)])
+        self._bar.update(progress=len(progress.passed))
+        self._exposure.display = progress.sources is not None
+        self._exposure.draw(lambda room: exposure_lines(progress, room.width))
+        self.verdict.draw(lambda room: verdict_lines(*self._verdict(), room.width))
+        self.steps.redraw()
+        self._moved()
+        self.update_header()
+
+    def _verdict(self) -> tuple[Mark, str, str]:
+        progress, run = self._progress, self._run
+        status, cluster, unfinished = progress.status, progress.cluster, progress.open_operation
+        if run and run.running:
+            says = run.plan.steps[run.number - 1].says if run.number else "starting"
+            return Mark.PENDING, "running", f"{says[:1].upper()}{says[1:]}"
+        if self._error:
+            return Mark.UNREADABLE, "unknown", error_text(self._error)
         if self._known is None:
-            return [((f" {Mark.PENDING.glyph} reading the state of the initialization", TextRole.ACCENT),)]
-        status, cluster = self._known.status, self.cluster
-        good = Mark.REPORTED if status.stage is InitializationStep.ACTIVE else Mark.ATTENTION
-        sign_of = Mark.BAD if status.critical else good
-        lines = note_lines(
-            sign(sign_of),
-            f"{cluster.cluster_id} is {cluster.state.upper()}: {status.critical or STANDS[status.stage]}",
-            width,
+            return Mark.PENDING, "loading", "Reading how far the cluster is"
+        if run and run.error:
+            return Mark.BAD, "stopped", error_text(run.error)
+        if unfinished and not progress.interrupted:
+            return Mark.PENDING, "running", f"Another process is at step {progress.current}"
+        if status and status.critical:
+            return Mark.BAD, "unsafe", f"{status.critical[:1].upper()}{status.critical[1:]}"
+        if unfinished:
+            return (
+                Mark.ATTENTION,
+                "unfinished",
+                unfinished.error or f"Left at step {progress.current}; enter resumes it",
+            )
+        if progress.interrupted:
+            return (
+                Mark.ATTENTION,
+                "unfinished",
+                f"{progress.interrupted[0].plan.title}; x shows it, :resume continues it",
+            )
+        if cluster is None:
+            return Mark.PENDING, "new", "Nothing is created before you have seen and confirmed the plan"
+        state = f"{cluster_name(cluster)} is {cluster.state.upper()}"
+        if progress.current is None:
+            return Mark.REPORTED, "ready", f"{state} with {summary(Stage.MORE_HSMS, progress)}"
+        if progress.operation and progress.current is Stage.SIGN and (csr := progress.operation.found.get("csr_file")):
+            return Mark.ATTENTION, "waiting", f"Have your offline CA sign {csr}, then continue"
+        return (
+            Mark.ATTENTION,
+            "unfinished",
+            f"{state}; next is step {progress.current}, {TEXTS[progress.current].title}",
         )
-        lines += change_lines(self.session.fleet.runs, cluster)
-        lines += _interruption_lines(self._known.interrupted, width)
-        return lines
 
-    def _evidence(self, step: StepView, width: int) -> Iterator[Spans]:
-        known = self._known
-        return step_lines(step, known.initialization, width, done=step.number < self._now) if known else iter(())
+    def _sign(self, stage: Stage) -> Span:
+        progress = self._progress
+        if stage is not progress.current or self._known is None:
+            return sign(progress.passed[stage]) if stage in progress.passed else TO_DO
+        failed = (progress.status and progress.status.critical) or (self._run and self._run.error)
+        return sign(Mark.BAD if failed and not self._under_way else Mark.PENDING)
+
+    def _in_list(self, stage: Stage) -> Sequence[Spans]:
+        progress = self._progress
+        role = TextRole.STRONG if stage is progress.current else TextRole.PLAIN
+        line = (" │" if stage < len(Stage) else "  ", TextRole.GOOD if stage in progress.passed else TextRole.LINE)
+        title = SPACE, self._sign(stage), (f" {stage:>2} {TEXTS[stage].title}", role)
+        return title, (line, (f"    {summary(stage, progress)}", TextRole.MUTED)), (line,)
+
+    def _in_full(self, stage: Stage, width: int) -> list[Spans]:
+        return list(step_lines(stage, self._progress, self.session.connection.context, width))
+
+    def _transcript(self, width: int) -> list[Spans]:
+        said = (wrap_spans((SPACE, (line, TextRole.MUTED)), width) for line in self._progress.transcript)
+        return [(), heading("Transcript"), *chain.from_iterable(said)] if self._progress.transcript else []
 
     def _detail(self, room: Size) -> list[Spans]:
-        step = self.steps.current
-        if step is None or self._known is None:
-            return []
-        lines = list(self._evidence(step, room.width))
-        if step.number == self._now:
-            lines += [(), *self._next(step, self._known.status, room.width)]
-        lines += [(), *certificate_lines(self.cluster)]
-        said = self._known.transcript[-max(0, room.height - len(lines) - 2) :] if room.height > len(lines) + 2 else ()
-        if said:
-            lines += [(), ((" TRANSCRIPT", TextRole.STRONG),), *(((f" {line}", TextRole.MUTED),) for line in said)]
-        return lines
+        stage = self.steps.current
+        self._step_panel.entitle(f"Step {stage}: {TEXTS[stage].title}" if stage else "")
+        self._ways.show(self._ways_on(stage) if stage else ())
+        lines = self._in_full(stage, room.width) if stage else []
+        whole = [*lines, *self._transcript(room.width)] if self.has_class("-wide") else lines
+        return whole if len(whole) <= room.height else lines
 
-    def _next(self, step: StepView, status: InitializationStatus, width: int) -> list[Spans]:
-        """How to do the step here, and with which shell command."""
-        here = "press enter to open the form"
-        kept = status.stage is not InitializationStep.CSR or step.command != "csr"
-        command = status.next if kept else f"hsmctl cluster init csr {self._cluster.cluster_id}"
-        return [*note_lines(("▸", TextRole.ACCENT), here, width), *note_lines(("or", TextRole.MUTED), command, width)]
-
-    def _columns(self) -> tuple[TableColumn[StepView], ...]:
-        def drawn(step: StepView) -> Spans:
-            known = self._known
-            found = step_mark(step, known.status, known.initialization) if known else None
-            now = found is not None and step.number == self._now
-            return (
-                sign(found) if found else (" ", TextRole.PLAIN),
-                (
-                    f" {step.number}  {step.title}",
-                    TextRole.STRONG if now else TextRole.PLAIN if found else TextRole.MUTED,
-                ),
+    def _ways_on(self, stage: Stage) -> list[Spans]:
+        """Show the commands of the step alone, and the keys that lead on."""
+        progress, names = self._progress, "  ".join(f":{name}" for name in TEXTS[stage].commands)
+        alone: Spans = ((" This step alone  ", TextRole.MUTED), (names, TextRole.ACCENT))
+        if self._under_way:
+            return [(), ((" Progress is saved after every step. It goes on if you leave this view.", TextRole.MUTED),)]
+        if progress.current is None:
+            keys = (*keycap("enter", "Open the cluster"), *keycap("3", "Keys"))
+        elif single := self._single_step:
+            keys = (
+                *keycap("^j", "Plan all that is left"),
+                *(keycap("enter", f":{single}") * (stage is progress.current)),
             )
-
-        def told(step: StepView) -> str:
-            return step_result(step, self._known.status, self._known.initialization) if self._known else ""
-
-        return (
-            TableColumn(heading=("STEP",), text=lambda step: step.title, draw=drawn, width=36),
-            TableColumn(heading=("EVIDENCE",), text=told, role=TextRole.MUTED, width=20, grows=True),
-            TableColumn(
-                heading=("COMMAND",),
-                text=lambda step: f":{step.command}",
-                role=TextRole.ACCENT,
-                width=10,
-                from_width=90,
-            ),
-        )
-
-
-def _interrupted_operations(
-    connection: Connection, cluster_id: str, runs: Sequence[RunningChange]
-) -> tuple[Operation, ...]:
-    """Return the cluster's operations that are neither finished nor running."""
-    running = {run.operation_id for run in runs if run.running}
-    return tuple(
-        each
-        for each in connection.use(UnfinishedWorkFinder).interrupted()
-        if each.target == cluster_id and each.operation_id not in running
-    )
-
-
-def _interruption_lines(operations: Sequence[Operation], width: int) -> Iterator[Spans]:
-    """Show interrupted operations and how to continue."""
-    for operation in operations:
-        says = f"{operation.plan.title} was interrupted; x shows it, :resume continues it"
-        yield from note_lines(sign(Mark.ATTENTION), says, width)
+        else:
+            keys = keycap("enter", "Resume" if progress.open_operation else "Continue" if progress.cluster else "Begin")
+        return [alone if names and not (stage in progress.passed or progress.open_operation) else (), (SPACE, *keys)]

@@ -1,4 +1,4 @@
-"""A cluster is initialized step by step, and leaving the screen loses nothing."""
+"""The wizard for a new cluster: all steps in one plan or one at a time, and leaving it loses nothing."""
 
 from __future__ import annotations
 
@@ -9,6 +9,10 @@ from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
+from hsmctl.base.json_encoding import encoded
+from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
+from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 from hsmctl.state.rules.initialization import Initialization
 
 
@@ -25,21 +29,19 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
     world = _unclaimed()
     async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("▲ 2  save CSR", "next")
+        await stage.sees("●  4 Verify hardware", ":csr")
         await stage.pilot.press("enter")
         await stage.sees("Allow changes for 10 min?")
         await stage.pilot.press("escape")
         await stage.enter("arm")
         await _step(stage, "cluster init csr")
-        await stage.sees_line("✓ 2  save CSR", "SHA-256")
-        await stage.sees_line("▲ 3  verify the hardware", "next")
+        await stage.sees("SHA-256", "enter  :verify")
         await _step(stage, "cluster init verify")
-        await stage.sees_line("✓ 3  verify the hardware", "both chains are valid")
+        await stage.sees("✓  4 Verify hardware", "both chains are valid")
         await _step(stage, "cluster init sign")
-        await stage.sees_line("✓ 4  sign the CSR", "by ")
+        await stage.sees("✓  5 Sign certificate")
         await stage.press("escape", "I")
-        await stage.sees_line("▲ 5  initialize the cluster", "next")
-        await stage.sees("certificate, SHA-256", "trust anchor, SHA-256")
+        await stage.sees("●  6 Client host", "Your CA (trust anchor)", "Cluster certificate", "SHA-256")
         await stage.pilot.resize_terminal(80, 24)
         await stage.sees_line("… ", "more lines: ] scrolls down")
         await stage.pilot.resize_terminal(120, 40)
@@ -52,10 +54,12 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
 
 
 async def test_claimed_and_not_activated_is_critical() -> None:
-    async with opened(_unclaimed(ClusterState.INITIALIZED), size=(120, 40)) as stage:
+    world = _unclaimed(ClusterState.INITIALIZED)
+    world.recovery.admitted[CLUSTER] = ["10.0.0.0/8"]
+    async with opened(world, size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("× cluster-", "INITIALIZED", "not activated")
-        await stage.sees_line("× 6  set the first admin's password", "this state is not safe")
+        await stage.sees_line("× UNSAFE", "Not activated")
+        await stage.sees("×  8 Activate", "Its security group allows 10.0.0.0/8")
 
 
 async def test_unverified_hardware_stays_unverified() -> None:
@@ -63,18 +67,18 @@ async def test_unverified_hardware_stays_unverified() -> None:
     world.ceremonies.remembered[CLUSTER] = Initialization(cluster_id=CLUSTER, csr_sha256="ab" * 32, unverified="a test")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("▲ 3  verify the hardware", "UNVERIFIED: a test")
-        await stage.sees_line("ACTIVE: initialized and activated")
-        await stage.misses("A lost password cannot be recovered")
+        await stage.sees("▲  4 Verify hardware", "UNVERIFIED: a test")
+        await stage.sees("?  9 Crypto user", "● 10 More AZs")
+        await stage.misses("can take it over")
 
 
 async def test_without_an_hsm_the_first_one_is_what_comes_next() -> None:
     async with opened(_unclaimed(hsms=(), certificates=Certificates()), size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("▲ 1  create the first HSM", "next")
+        await stage.sees("●  3 First HSM")
         await stage.enter("arm")
         await stage.pilot.press("enter")
-        await stage.sees("hsm add", "--count=1")
+        await stage.sees("hsm add", "--count")
 
 
 async def test_a_csr_that_has_changed_stops_everything() -> None:
@@ -84,7 +88,38 @@ async def test_a_csr_that_has_changed_stops_everything() -> None:
     )
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("I")
-        await stage.sees_line("× 2  save CSR", "this state is not safe")
+        await stage.sees("×  4 Verify hardware", "The CSR has changed")
+
+
+async def test_plus_opens_the_form_of_cluster_up_on_the_list_of_clusters() -> None:
+    async with opened(size=(120, 40)) as stage:
+        await stage.enter("arm")
+        await stage.pilot.press("plus")
+        await stage.sees("hsmctl --lab cluster up NAME")
+        assert stage.noun == "ceremony"
+        assert "CA key  " not in stage.text
+
+
+async def test_an_interrupted_cluster_is_found_again_and_another_one_can_begin(tmp_path: Path) -> None:
+    world = World()
+    connection = world.hsmctl(folder=tmp_path)
+    steps = (
+        Step(action=UpAction.PROVIDE_PASSWORD, says="save"),
+        create_cluster_step(NewCluster(subnets=("s",), hsm_type="hsm2m.medium", mode="FIPS")),
+    )
+    plan = replace(connection.plan(NOUN, "bring up orders", None, steps, subject="orders"), confirmed_by="orders")
+    world.journal.append("operation-started", {"operation": "01A", "plan": encoded(plan)})
+    world.journal.append("step-done", {"operation": "01A", "number": 1, "found": {}})
+    async with staged(connection, (120, 40)) as stage:
+        await stage.enter("arm")
+        await stage.pilot.press("plus")
+        await stage.sees("New cluster: orders", "Left at step 2", "✓  1 Prepare", "press + again")
+        await stage.pilot.press("enter")
+        await stage.sees("ring up orders", "done")
+        await stage.pilot.press("escape")
+        await stage.misses("ring up orders")
+        await stage.pilot.press("plus")
+        await stage.sees("cluster up NAME")
 
 
 async def _step(stage: Stage, title: str) -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
+from typing import Any
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
@@ -38,16 +39,33 @@ class AwsClusterGroups(Service):
         Raises:
             UsageError: one is no peer, or is the whole internet.
         """
-        wanted, known = dict.fromkeys(map(_peer, peers)), set[str]()
-        if cluster.security_group:
-            with translated("ec2:DescribeSecurityGroups"):
-                found = self.aws.client("ec2", cluster.region).describe_security_groups(
-                    GroupIds=[cluster.security_group]
-                )
-            for rule in (rule for group in found["SecurityGroups"] for rule in group.get("IpPermissions", ())):
-                if (rule.get("FromPort"), rule.get("ToPort")) == (min(PORTS), max(PORTS)):
-                    known |= {each[key] for kind, key in _KINDS for each in rule.get(kind, ())}
+        wanted = dict.fromkeys(map(_peer, peers))
+        own = (each for each in self._rules(cluster) if (each.get("FromPort"), each.get("ToPort")) == _RANGE)
+        known = {each[key] for rule in own for kind, key in _KINDS for each in rule.get(kind, ())}
         return tuple(peer for peer in wanted if peer not in known)
+
+    def sources(self, cluster: Cluster) -> tuple[str, ...]:
+        """Whom the cluster's group allows on a port of its HSMs: prefixes, other groups, and its own members."""
+        rules = filter(_opens_hsm, self._rules(cluster))
+        kinds = (*_KINDS, ("PrefixListIds", "PrefixListId"))
+        peers = dict.fromkeys(each[key] for rule in rules for kind, key in kinds for each in rule.get(kind, ()))
+        members = self._members(cluster) if cluster.security_group in peers else ()
+        return (*members, *(peer for peer in peers if peer != cluster.security_group))
+
+    def _rules(self, cluster: Cluster) -> list[Mapping[str, Any]]:
+        if not cluster.security_group:
+            return []
+        with translated("ec2:DescribeSecurityGroups"):
+            found = self.aws.client("ec2", cluster.region).describe_security_groups(GroupIds=[cluster.security_group])
+        return [rule for group in found["SecurityGroups"] for rule in group.get("IpPermissions", ())]
+
+    def _members(self, cluster: Cluster) -> tuple[str, ...]:
+        """The instances, or else the interfaces, in the cluster's group; without its HSMs."""
+        ec2, chosen = self.aws.client("ec2", cluster.region), [{"Name": "group-id", "Values": [cluster.security_group]}]
+        with translated("ec2:DescribeNetworkInterfaces"):
+            found = rows(ec2.describe_network_interfaces, "NetworkInterfaces", Filters=chosen)
+        others = (row for row in found if row["NetworkInterfaceId"] not in {hsm.eni_id for hsm in cluster.hsms})
+        return tuple({row.get("Attachment", {}).get("InstanceId") or row["NetworkInterfaceId"]: 0 for row in others})
 
     def admit(self, cluster: Cluster, peers: Sequence[str]) -> None:
         """Allow peers to reach the cluster's HSMs. It can be repeated."""
@@ -62,6 +80,12 @@ class AwsClusterGroups(Service):
 
 _KINDS = (("UserIdGroupPairs", "GroupId"), ("IpRanges", "CidrIp"), ("Ipv6Ranges", "CidrIpv6"))
 """How a rule lists security groups, IPv4 prefixes and IPv6 prefixes."""
+_RANGE = min(PORTS), max(PORTS)
+
+
+def _opens_hsm(rule: Mapping[str, Any]) -> bool:
+    covers = any(rule.get("FromPort", 0) <= port <= rule.get("ToPort", 0) for port in PORTS)
+    return rule.get("IpProtocol") == "-1" or (rule.get("IpProtocol") in ("tcp", "6") and covers)
 
 
 def _peer(text: str) -> str:

@@ -36,5 +36,8 @@ class MemoryRecovery:
     def addresses(self, region, source):
         return ("10.0.0.9",) if self.instances.get(source) == region else ()
 
+    def sources(self, cluster):
+        return tuple(self.admitted.get(cluster.cluster_id, ()))
+
     def admit(self, cluster, peers):
         self.admitted[cluster.cluster_id] = list(peers)

@@ -1,0 +1,172 @@
+"""How far a new cluster has come, in ten steps.
+
+It is read from AWS, the journal and the files of the initialization, so another process continues at the same step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from enum import IntEnum
+from functools import cached_property
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
+from hsmctl.cluster.io.certificate_rules import CertificateChecker, CertificateSummary
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.connection import Connection
+from hsmctl.initialization.initialization import ANCHOR, SIGNED, Initializations
+from hsmctl.initialization.rules.up_steps import NOUN, needs_activation, needs_signature, stages
+from hsmctl.state.rules.initialization import Initialization
+from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+
+class Stage(IntEnum):
+    """The steps that the user sees; each stands for some steps of the plan."""
+
+    PREPARE = 1
+    CLUSTER = 2
+    FIRST_HSM = 3
+    VERIFY = 4
+    SIGN = 5
+    CLIENT = 6
+    INITIALIZE = 7
+    ACTIVATE = 8
+    USERS = 9
+    MORE_HSMS = 10
+
+
+_OF_PLAN = {
+    "Passwords": Stage.PREPARE,
+    "Cluster": Stage.CLUSTER,
+    "First HSM": Stage.FIRST_HSM,
+    "Verify hardware": Stage.VERIFY,
+    "Sign certificate": Stage.SIGN,
+    "Client host": Stage.CLIENT,
+    "Initialize": Stage.INITIALIZE,
+    "Activate": Stage.ACTIVATE,
+    "Users": Stage.USERS,
+    "More HSMs": Stage.MORE_HSMS,
+    "Sync check": Stage.MORE_HSMS,
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClusterProgress:
+    """What is known about a cluster that is being brought up."""
+
+    at: datetime | None = None
+    cluster: Cluster | None = None
+    operation: Operation | None = None
+    """Its last `cluster up` that is open or finished."""
+    interrupted: tuple[Operation, ...] = ()
+    """Its open operations that no process is running."""
+    status: InitializationStatus | None = None
+    initialization: Initialization = field(default_factory=lambda: Initialization(cluster_id=""))
+    certificates: Mapping[str, CertificateSummary] = field(default_factory=dict)
+    """The trust anchor and the signed certificate, by the names of their files."""
+    transcript: tuple[str, ...] = ()
+    sources: tuple[str, ...] | HsmctlError | None = None
+    """Whom the security group allows; None once the cluster is activated."""
+
+    @property
+    def open_operation(self) -> Operation | None:
+        """The `cluster up` that is running or was interrupted."""
+        found = self.operation
+        return found if found and found.state is OperationState.OPEN and found.left else None
+
+    @cached_property
+    def records(self) -> Mapping[Stage, tuple[StepRecord, ...]]:
+        """The steps of the operation."""
+        found: dict[Stage, tuple[StepRecord, ...]] = {}
+        if operation := self.operation:
+            for name, numbers in stages(operation.plan.steps).items():
+                found[_OF_PLAN[name]] = (*found.get(_OF_PLAN[name], ()), *(operation.steps[n - 1] for n in numbers))
+        return found
+
+    @cached_property
+    def passed(self) -> Mapping[Stage, Mark]:
+        """The steps that lie behind, each with what is known about it."""
+        seen = self._seen()
+        for stage, records in self.records.items():
+            if any(each.state is not StepState.DONE for each in records):
+                seen.pop(stage, None)
+            elif stage in (Stage.PREPARE, Stage.CLIENT, Stage.USERS):
+                seen[stage] = Mark.REPORTED
+        return seen
+
+    @cached_property
+    def current(self) -> Stage | None:
+        """The step that is running or comes next; None after the last."""
+        if operation := self.open_operation:
+            return next(stage for stage, records in self.records.items() if operation.left[0] in records)
+        return next((stage for stage in Stage if stage not in self.passed), None)
+
+    @property
+    def usually_left(self) -> timedelta:
+        """How long the rest of the operation usually takes on AWS."""
+        left = self.open_operation.left if self.open_operation else ()
+        return sum((each.step.usual for each in left if each.step.usual), timedelta())
+
+    def _seen(self) -> dict[Stage, Mark]:
+        """What the cluster and its files show. They say nothing about client hosts and users."""
+        cluster, stored = self.cluster, self.initialization
+        if cluster is None:
+            return {}
+        sent, active = not needs_signature(cluster), not needs_activation(cluster)
+        same = self.status is None or self.status.stage is not InitializationStep.CHANGED
+        reached = {
+            Stage.PREPARE: True,
+            Stage.CLUSTER: cluster.state is not ClusterState.CREATE_IN_PROGRESS,
+            Stage.FIRST_HSM: bool(cluster.active_hsms) and (sent or bool(cluster.certificates.csr)),
+            Stage.VERIFY: sent or (same and bool(stored.verified_sha256)),
+            Stage.SIGN: sent or (same and bool(stored.signed_sha256)),
+            Stage.CLIENT: sent,
+            Stage.INITIALIZE: sent and cluster.state is not ClusterState.INITIALIZE_IN_PROGRESS,
+            Stage.ACTIVATE: active,
+            Stage.USERS: active,
+            Stage.MORE_HSMS: active and len({hsm.zone for hsm in cluster.active_hsms}) > 1,
+        }
+        verified = Mark.ATTENTION if stored.unverified else Mark.PROVED if stored.statements else Mark.UNPROVEN
+        marks = {Stage.VERIFY: verified, Stage.CLIENT: Mark.UNPROVEN, Stage.USERS: Mark.UNPROVEN}
+        return {stage: marks.get(stage, Mark.REPORTED) for stage, holds in reached.items() if holds}
+
+
+def read_progress(connection: Connection, cluster_id: str, started_here: Collection[str]) -> ClusterProgress:
+    """Read the progress of a cluster; without an id, of the last new one that is unfinished or was started here."""
+    kept = (OperationState.OPEN, OperationState.FINISHED)
+    ups = [each for each in reversed(connection.operations.all()) if each.plan.noun == NOUN and each.state in kept]
+    if not cluster_id:
+        ups = [each for each in ups if each.state is OperationState.OPEN or each.operation_id in started_here]
+        where = (connection.account.region, connection.account.caller().account) if ups else None
+        ups = [each for each in ups if (each.plan.region, each.plan.account) == where]
+    operation = next((each for each in ups if cluster_id in ("", each.target)), None)
+    name = cluster_id or (operation.found.get("cluster_id", "") if operation else "")
+    target = name or (operation.target if operation else "")
+    stopped = tuple(each for each in connection.use(UnfinishedWorkFinder).interrupted() if each.target == target)
+    progress = ClusterProgress(at=connection.clock.now(), operation=operation, interrupted=stopped)
+    cluster = next(iter(connection.account.clusters([name])), None) if name else None
+    if cluster is None:
+        return progress
+    store, checker = connection.initializations, connection.use(CertificateChecker)
+    return replace(
+        progress,
+        cluster=cluster,
+        status=connection.use(Initializations).standing(cluster),
+        initialization=store.load(name),
+        certificates={file: checker.describe(pem) for file in (ANCHOR, SIGNED) if (pem := store.document(name, file))},
+        transcript=store.transcript(name),
+        sources=_sources(connection, cluster) if needs_activation(cluster) else None,
+    )
+
+
+def _sources(connection: Connection, cluster: Cluster) -> tuple[str, ...] | HsmctlError:
+    names = {entry.source: f"{entry.name} ({entry.source})" for entry in connection.context.clients}
+    try:
+        return tuple(names.get(each, each) for each in connection.use(AwsClusterGroups).sources(cluster))
+    except HsmctlError as error:
+        return error

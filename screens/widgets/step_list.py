@@ -1,0 +1,48 @@
+"""A list of steps joined by a line; each takes up to three lines, as far as there is room."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from typing import TypeVar
+
+from hsmctl.screens.widgets.column import TableColumn, fit_spans
+from hsmctl.screens.widgets.glyph import Spans
+from hsmctl.screens.widgets.table import Table
+from textual import events
+from textual.strip import Strip
+
+Step = TypeVar("Step", bound=Hashable)
+
+
+class StepList(Table[Step]):
+    """A table without a heading. `columns` are what is filtered and saved; `lines` returns a step's three lines."""
+
+    def __init__(self, columns: Sequence[TableColumn[Step]], lines: Callable[[Step], Sequence[Spans]]) -> None:
+        super().__init__(columns, lambda step: step, id="steps")
+        self._step_lines = lines
+
+    @property
+    def _pitch(self) -> int:
+        return max(1, min(3, (self.size.height + 1) // max(1, len(self.rows.items))))
+
+    def watch_cursor(self, old: int, new: int) -> None:
+        """Redraw the lines of both steps."""
+        super().watch_cursor(old, new)
+        for row in (old, new):
+            self.refresh_lines(row * self._pitch, self._pitch)
+
+    async def on_click(self, event: events.Click) -> None:
+        """Select the clicked step."""
+        event.prevent_default()
+        self.action_move(event.y // self._pitch - self.cursor)
+
+    def _arrange(self) -> None:
+        super()._arrange()
+        self._head_height = 0
+
+    def _at(self, y: int, scrolled: int) -> Strip:
+        row, part = divmod(y + scrolled, self._pitch)
+        if row >= len(self._shown):
+            return self._brush.blank(self.size.width)
+        spans = fit_spans(self._step_lines(self._shown[row])[part], self.size.width)
+        return self._brush.strip(spans, self.size.width, "table--cursor" if row == self.cursor and part < 2 else "")
