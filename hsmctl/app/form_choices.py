@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import purposes_of
@@ -67,6 +68,27 @@ def narrowed(form: Form, values: FieldValues, cluster: Cluster | None, *, lab: b
         fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
         fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0].value)
     return replace(form, fields=tuple(fields.values()))
+
+
+def with_context(form: Form, context: Context) -> Form:
+    """The form of `cluster up` with those fields folded that the context supplies; any other form as it is."""
+    if form.path != ("cluster", "up"):
+        return form
+    lab = context.kind is ContextKind.LAB
+    supplied = {
+        "subnets": bool(context.subnets),
+        "sink": lab or "admin" in context.passwords,
+        **dict.fromkeys(("aws_root", "manufacturer_root"), bool(context.hardware_roots)),
+        **dict.fromkeys(("ca_key", "ca_cert", "ca_key_out", "signed_cert", "trust_anchor"), lab),
+    }
+    usual = {"subnets": "subnet IDs, one in each AZ"}
+    fields = (
+        replace(each, rare=True, usual="as the context says")
+        if supplied.get(each.name)
+        else replace(each, usual=usual.get(each.name, each.usual))
+        for each in form.fields
+    )
+    return replace(form, fields=tuple(fields))
 
 
 def _only(field: Field, choices: Iterable[str]) -> Field:

@@ -21,7 +21,7 @@ from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.window import TextWindow
 
-from hsmctl.app.form_choices import narrowed
+from hsmctl.app.form_choices import narrowed, with_context
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
@@ -215,6 +215,7 @@ class _FormRun:
 
     def _narrow(self, form: Form, values: FieldValues) -> Form:
         name = next(iter({**values, **self.filled}.get("cluster", ())), "")
+        form = with_context(form, self.session.connection.context)
         return narrowed(form, values, self.session.fleet.cluster(name) if name else None, lab=self.session.lab)
 
     def _remark(self) -> Callable[[Field, str], Spans]:
