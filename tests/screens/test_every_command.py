@@ -90,7 +90,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
 TESTED_APART = ("shell", "detail_down", "detail_up")
 """They need a client host or a small terminal: see test_navigation.py."""
 OWN: dict[str, dict[str, tuple[str, Seen]]] = {
-    "fleet": {"check": ("", _checked), "create": ("", "cluster create")},
+    "fleet": {"check": ("", _checked), "create": ("", "cluster create"), "new": ("", "cluster up NAME")},
     "cluster": {
         "check": ("", _checked),
         "hold": ("a reason", "hold: cluster-"),
@@ -141,6 +141,9 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "run": ("", "cluster init run"),
         "configure": ("", "client configure"),
         "install_ca": ("", "client install-ca"),
+        "up": ("", "--lab cluster up"),
+        "proceed": ("", "--lab cluster up"),
+        "begin": ("", "cluster up NAME"),
     },
     "timeline": {
         "since": ("1h", "from 11-23 01:1"),

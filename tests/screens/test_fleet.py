@@ -164,7 +164,7 @@ async def test_an_empty_fleet_teaches() -> None:
     async with opened(world) as stage:
         await stage.sees("No cluster")
         await stage.sees_line("+ ", "create a cluster")
-        await stage.sees_line("+ Create  r Refresh")
+        await stage.sees_line("+ New cluster  r Refresh")
 
 
 async def test_only_a_lab_is_checked_without_being_asked() -> None:

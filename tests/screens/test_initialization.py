@@ -9,7 +9,6 @@ from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
-from hsmctl.base.json_encoding import encoded
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
@@ -108,7 +107,7 @@ async def test_an_interrupted_cluster_is_found_again_and_another_one_can_begin(t
         create_cluster_step(NewCluster(subnets=("s",), hsm_type="hsm2m.medium", mode="FIPS")),
     )
     plan = replace(connection.plan(NOUN, "bring up orders", None, steps, subject="orders"), confirmed_by="orders")
-    world.journal.append("operation-started", {"operation": "01A", "plan": encoded(plan)})
+    world.journal.append("operation-started", {"operation": "01A", "plan": plan})
     world.journal.append("step-done", {"operation": "01A", "number": 1, "found": {}})
     async with staged(connection, (120, 40)) as stage:
         await stage.enter("arm")
