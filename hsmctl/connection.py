@@ -322,9 +322,9 @@ class Connection:
                 return replica
             if replica.name == name:
                 planned, now = (each or "no cluster" for each in (cluster_id, replica.cluster_id))
-                why = f"the plan was made for {planned}, this is {now}"
-                raise Conflict(f"{name} is another token now", why, "hsmctl config show")
-        raise Conflict(f"no replica {name}", "the plan was made where there was one", "hsmctl key list")
+                why = f"the plan was made for {planned}, but it is now {now}"
+                raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
+        raise Conflict(f"no HSM or token {name}", "it existed when the plan was made", "hsmctl key list")
 
     def stored_login(self) -> Login | None:
         """The crypto user that checks keys; None if its password would have to be typed."""
@@ -362,7 +362,7 @@ class Connection:
         for replica in self.token_replicas():
             if replica.name == name:
                 return replica
-        raise Conflict(f"no token {name}", "the plan was made where there was one", "hsmctl config show")
+        raise Conflict(f"no token {name}", "it existed when the plan was made", "hsmctl config show")
 
     def login(self, replica: Replica) -> Login:
         """The crypto user of a replica, its password read from where the context says."""
@@ -487,6 +487,6 @@ def _login(user: str, password: Secret) -> Login:
     from hsmctl.token.login import Login
 
     if user and password.reveal().startswith(f"{user}:"):
-        why = f"it begins with {user}: and was not used, because hsmctl adds the user name itself"
+        why = f"not used, because it begins with '{user}:' and hsmctl adds the user name itself"
         raise UsageError(f"password of {user}", why, "write only the password")
     return Login(user, password)

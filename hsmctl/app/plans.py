@@ -1,7 +1,8 @@
-"""What the plans of every area need from the other areas: warnings, and the playbook that runs them."""
+"""What the plans of every area need from the other areas: warnings, their playbook, and the next command."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.cli.session import Session
 
 _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "backup": ("hsmctl.cluster.backups", "Backups"),
@@ -33,6 +35,45 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "user": ("hsmctl.access.user", "UserAccounts"),
 }
 """For the noun that a plan stores, the service whose method `playbook` says how to run it."""
+_NEXT_BY_ACTION: Mapping[str, str] = {
+    "delete-cluster": "backup list",
+    "activate": "user list {cluster}",
+    "initialize-cluster": "cluster activate {cluster}",
+    "create-hsm": "status {cluster}",
+    "delete-hsm": "status {cluster}",
+    "create-cluster": "hsm add {cluster}",
+}
+_NEXT_BY_NOUN: Mapping[str, str] = {
+    "backup": "backup list",
+    "client": "client check {client}",
+    "cluster": "cluster show {cluster}",
+    "cluster up": "status {cluster}",
+    "integration": "integration check",
+    "key": "key list {cluster}",
+    "kms": "kms store list",
+    "mtls": "mtls status {cluster}",
+    "quorum": "quorum status {cluster}",
+    "recovery": "recovery report",
+    "sync": "sync check {cluster}",
+    "user": "user list {cluster}",
+}
+"""What to run after a plan: by the first of the actions above that it has, else by its noun."""
+
+
+def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
+    """The command that shows the result of a finished plan or continues its work; `found` are its steps' results."""
+    actions = {step.action: step for step in plan.steps}
+    cluster = found.get("cluster_id", plan.cluster_id or "")
+    command = next((each for action, each in _NEXT_BY_ACTION.items() if action in actions), _NEXT_BY_NOUN[plan.noun])
+    if plan.noun == "key" and not cluster:
+        configured = any(token.name == plan.subject for token in session.connection.context.tokens)
+        command = "key list --on {subject}" if configured else "token list"
+    elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
+        command = "kms key list"
+    names = {"cluster": cluster, "subject": plan.subject, "client": plan.subject.removeprefix("client-")}
+    words = shlex.join(filter(None, (word.format(**names) for word in command.split())))
+    region = actions["copy-backup"].inputs["region"] if "copy-backup" in actions else None
+    return f"hsmctl {words} {session.context_options(region)}".strip()
 
 
 def playbook_of(connection: Connection, noun: str) -> Playbook:

@@ -11,7 +11,7 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.app.plans import playbook_of, read_ahead, with_warnings
+from hsmctl.app.plans import next_command, playbook_of, read_ahead, with_warnings
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -192,6 +192,7 @@ def run(
     session = Session(
         playbook=playbook_of,
         with_warnings=with_warnings,
+        next_command=next_command,
         read_ahead=read_ahead,
         out=out,
         connect=connect,

@@ -85,7 +85,7 @@ class Account:
                 unread.append(region)
             elif outcome.value:
                 return outcome.value[0]
-        why = "no region has such a cluster" + (f"; could not read {some(sorted(unread))}" if unread else "")
+        why = "it is in none of the regions" + (f"; could not read {some(sorted(unread))}" if unread else "")
         raise Conflict(f"{cluster_id} not found", why, "hsmctl cluster list --regions all")
 
     def only(self, cluster_id: str | None) -> Cluster:
@@ -97,7 +97,7 @@ class Account:
             raise Conflict(f"no cluster in {self.region}", "", "hsmctl cluster create, or another --region")
         if len(clusters) > 1:
             found = ", ".join(cluster.cluster_id for cluster in clusters)
-            raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "give the cluster's id or name")
+            raise Conflict(f"{len(clusters)} clusters in {self.region}", found, "specify the cluster's ID or name")
         return clusters[0]
 
     def backups(self, cluster_id: str) -> tuple[Backup, ...]:

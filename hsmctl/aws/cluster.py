@@ -167,14 +167,14 @@ def check_may_create_hsm(cluster: Cluster, zone: str) -> None:
     if not first and cluster.state is not ClusterState.ACTIVE:
         raise Conflict(
             f"{cluster.cluster_id} is {cluster.state}",
-            "only an ACTIVE cluster, or an UNINITIALIZED one without HSMs, takes a new HSM",
+            "HSMs can only be added to an ACTIVE cluster, or to an UNINITIALIZED one without HSMs",
             f"hsmctl cluster show {cluster.cluster_id}",
         )
     if zone not in cluster.subnets:
         raise Conflict(
             f"{cluster.cluster_id} has no subnet in {zone}",
-            f"its zones are {', '.join(sorted(cluster.subnets))}",
-            "use one of these zones",
+            f"its AZs are {', '.join(sorted(cluster.subnets))}",
+            "use one of these AZs",
         )
 
 
@@ -215,9 +215,9 @@ def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
         return found[0]
     if found:
         ids = ", ".join(cluster.cluster_id for cluster in found)
-        raise Conflict(f"{len(found)} clusters are named {text}", ids, "use the cluster's id")
+        raise Conflict(f"{len(found)} clusters are named {text}", ids, "use the cluster ID")
     known = ", ".join(f"{each.cluster_id} ({each.name})" if each.name else each.cluster_id for each in clusters)
-    raise Conflict(f"no cluster {text}", f"clusters here: {known or 'none'}", "hsmctl cluster list")
+    raise Conflict(f"no cluster {text}", f"available clusters: {known or 'none'}", "hsmctl cluster list")
 
 
 def next_command(cluster: Cluster) -> str:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from botocore.exceptions import ClientError
 
 NOT_ENABLED = "the region is not enabled for this account"
-UNKNOWN_CREDENTIALS = "AWS does not know these credentials"
+UNKNOWN_CREDENTIALS = "AWS does not recognize these credentials"
 """A region that is not enabled says this too, although other regions accept the credentials."""
 
 _DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
@@ -141,7 +141,7 @@ def _credential_problem(error: Exception) -> tuple[str, str]:
         case OSError():
             return f"the profile names {error.filename}: {error.strerror}", _PROFILE
         case EOFError():
-            return "the profile needs an MFA code, and there is no terminal", "run the command at a terminal"
+            return "the profile needs an MFA code, and there is no terminal", "run the command in a terminal"
         case KeyError():
             return "the saved login is damaged", "aws sso login --profile NAME, or aws login"
         case RuntimeError():

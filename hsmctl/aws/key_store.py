@@ -41,12 +41,12 @@ KEY_STORE_ERRORS: Mapping[str, KeyStoreError] = {
     "INSUFFICIENT_FREE_ADDRESSES_IN_SUBNET": KeyStoreError(
         "a private subnet of the cluster has no free IP address", "free some addresses"
     ),
-    "INTERNAL_ERROR": KeyStoreError("KMS failed", "wait some minutes; if it fails again, contact AWS Support"),
+    "INTERNAL_ERROR": KeyStoreError("KMS failed", "wait a few minutes; if it fails again, contact AWS Support"),
     "INVALID_CREDENTIALS": KeyStoreError(
         "KMS does not have the password of the user kmsuser", "give KMS the password, or set a new one as admin first"
     ),
     "NETWORK_ERRORS": KeyStoreError(
-        "KMS cannot connect to the HSMs", "wait some minutes and check security groups and network ACLs"
+        "KMS cannot connect to the HSMs", "wait a few minutes and check security groups and network ACLs"
     ),
     "SUBNET_NOT_FOUND": KeyStoreError(
         "a subnet of the cluster was deleted", "restore the newest backup to a new cluster and give KMS its id"

@@ -69,7 +69,7 @@ class AwsPassword:
     def check_free(self) -> None:
         """Refuse a place that has a value."""
         if self.read() is not None:
-            raise Conflict(self.says, "it has a value and is not overwritten", "choose another name")
+            raise Conflict(self.says, "it already has a value, which hsmctl will not overwrite", "choose another name")
 
     def put(self, secret: Secret) -> None:
         """Store the password with the user's name, as AWS's samples do; a secret without a value is filled.
@@ -169,7 +169,9 @@ def password_in(value: str, user: str, what: str) -> Secret:
         )
     # The other name is not shown, because it can be the start of a password.
     if user and str(owner).lower() != user.lower():
-        raise UsageError(what, f"it names another user than {user}, so it was not used", "correct it, or the context")
+        raise UsageError(
+            what, f"not used, because its username is not {user}", "correct the secret, or the user in the context"
+        )
     return Secret(password)
 
 

@@ -223,7 +223,9 @@ class Aws:
         """Refuse an address of this machine from AWS_ENDPOINT_URL_* or a profile: only the lab may use one."""
         if not self._local and is_loopback(endpoint_url):
             raise UsageError(
-                f"{service} at {endpoint_url}", "the endpoint is this machine, not AWS", "use --lab for the lab"
+                f"{service} at {endpoint_url}",
+                "the endpoint is localhost, not AWS",
+                "use --lab, or unset AWS_ENDPOINT_URL",
             )
 
     @cached_property

@@ -21,7 +21,7 @@ class _TimeIsUp(KeyboardInterrupt):
 
 def time_limit_error() -> Unreachable:
     """The error of a command that reached its time limit."""
-    return Unreachable("no answer", "the time limit is over", "allow more time with --timeout")
+    return Unreachable("no response", "timed out", "increase --timeout")
 
 
 @contextmanager

@@ -12,11 +12,11 @@ from hsmctl.base.text_file import lookalike
 _LONG_KEY = re.compile(r"""^[ \t\[]*(?:[\w"'-]+[ \t]*\.[ \t]*){20}""", re.MULTILINE)
 """A key with more than 20 parts; `tomllib` takes minutes for one with thousands."""
 _FAULTS = {
-    r"missing \d+ required .*?('\w+')": r"an entry has no member \1",
-    r"unexpected keyword argument ('\w+')": r"an entry has the unknown member \1",
-    r"indices must be|not subscriptable|must be a mapping|has no attribute": "something else stands for an object",
-    r"not iterable": "something else stands for a list",
-    r"fromisoformat": "a time is not text",
+    r"missing \d+ required .*?('\w+')": r"an entry has no field \1",
+    r"unexpected keyword argument ('\w+')": r"an entry has the unknown field \1",
+    r"indices must be|not subscriptable|must be a mapping|has no attribute": "expected an object",
+    r"not iterable": "expected a list",
+    r"fromisoformat": "a timestamp is not a string",
 }
 """What Python says about values of the wrong type, in the words of JSON."""
 
@@ -36,7 +36,7 @@ def toml_document(text: str, name: str, number: Callable[[str], object] = float)
     except ValueError as error:
         line = re.search(r"at line (\d+)", str(error))
         odd = lookalike(text.split("\n")[int(line[1]) - 1] if line else text)
-        hint = f"replace {odd}, by the character on your keyboard" if odd else "correct the file"
+        hint = f"replace {odd}, with the plain ASCII character" if odd else "correct the file"
         raise UsageError(name, f"not TOML: {str(error).partition(';')[0]}", hint) from error
     if found is None:
         raise UsageError(name, "not TOML: nested too deeply", "correct the file")
@@ -65,10 +65,10 @@ def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may
 def reading_fault(error: Exception) -> str:
     """Why a JSON document could not be read as the expected values."""
     if isinstance(error, KeyError):
-        return f"it has no member {error}"
+        return f"the field {error} is missing"
     if isinstance(error, ValueError):
         return str(error)
     for pattern, fault in _FAULTS.items():
         if found := re.search(pattern, str(error)):
             return found.expand(fault)
-    return "a member has an invalid value"
+    return "a field has an invalid value"

@@ -93,7 +93,7 @@ def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: floa
 
 def late(target: object) -> Failed:
     """The outcome of a target that did not answer in time."""
-    return Failed(Unreachable(str(target), "no answer before the deadline", "allow more time with --timeout"))
+    return Failed(Unreachable(str(target), "timed out", "increase --timeout"))
 
 
 def _outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:

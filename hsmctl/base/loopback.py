@@ -35,13 +35,13 @@ def check_endpoint(context: Context) -> None:
     local = context.endpoint_url is not None and is_loopback(context.endpoint_url)
     if context.kind is ContextKind.LAB and not local:
         raise UsageError(
-            "the lab context", f"it points at {context.endpoint_url or 'AWS'}, not at this machine", "hsmctl lab up"
+            "the lab context", f"its endpoint is {context.endpoint_url or 'AWS'}, not localhost", "hsmctl lab up"
         )
     if context.kind is ContextKind.AWS and local:
         raise UsageError(
-            f"context {context.name or 'without a name'}",
-            f"its endpoint {context.endpoint_url} is this machine",
-            "use --lab to work with the lab",
+            f"context {context.name}" if context.name else "AWS configuration",
+            f"the AWS endpoint {context.endpoint_url} is localhost",
+            "use --lab, or unset AWS_ENDPOINT_URL and endpoint_url",
         )
 
 

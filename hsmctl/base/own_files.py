@@ -24,10 +24,10 @@ def own_file(path: Path, environ: Mapping[str, str]) -> str:
     settings, real = folders(environ), _real(path)
     state = _real(settings.state_folder)
     if state in real.parents and any(fnmatch(real.relative_to(state).parts[0], name) for name in _STATE):
-        return "it belongs to the state of hsmctl"
+        return "it is in hsmctl's state folder"
     for configuration in (config_path(environ), settings.lab_home / "context.toml"):
         if real == _real(configuration):
-            return "it is the configuration of hsmctl"
+            return "it is hsmctl's configuration file"
         if real.is_file() and real in _named_files(configuration):
             return f"{configuration} names this file"
     return ""

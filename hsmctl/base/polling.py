@@ -35,7 +35,9 @@ def until(
     while not done(value := look()):
         if clock.monotonic() >= deadline:
             waited = timedelta(seconds=max(0, round(limit.total_seconds())))
-            raise Unreachable(says(value), f"not finished after {waited}", "AWS continues by itself; check again later")
+            raise Unreachable(
+                says(value), f"timed out after {waited}", "AWS continues in the background; check again later"
+            )
         yield says(value)
         clock.sleep(max(0.0, min(every, deadline - clock.monotonic())))
     return value

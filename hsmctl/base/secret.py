@@ -112,7 +112,7 @@ class SecretCache:
             HsmctlError: as `read_secret`.
         """
         if (source, prompt) not in self._known:
-            self._known[source, prompt] = read_secret(source, lambda: ask(prompt))
+            self._known[source, prompt] = read_secret(source, lambda: ask(prompt), name=str(prompt))
         return self._known[source, prompt]
 
     def forget(self) -> None:
@@ -176,8 +176,10 @@ def redact(text: str) -> str:
     return text
 
 
-def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 30.0) -> Secret:
+def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 30.0, name: str = "secret") -> Secret:
     """Read a secret from its source; `ask` prompts the user or asks AWS, `seconds` is the time limit of a command.
+
+    `name` is what errors call the secret.
 
     Raises:
         Denied: other users can read the file, or the keyring does not encrypt passwords.
@@ -188,7 +190,7 @@ def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 3
         case SourceKind.PROMPT | SourceKind.SECRETS_MANAGER | SourceKind.PARAMETER:
             return ask()
         case SourceKind.FILE:
-            return _from_file(Path(source.where[0]))
+            return _from_file(Path(source.where[0]), name)
         case SourceKind.FD:
             return _from_descriptor(int(source.where[0]))
         case SourceKind.KEYRING:
@@ -224,10 +226,10 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
         case {"ssm": str(name), **rest} if name and not rest:
             return Source(SourceKind.PARAMETER, (name,))
     # The error does not repeat the value, because it can be the secret itself.
-    raise UsageError(what, "not the source of a secret", f"write one of {_FORMS}")
+    raise UsageError(what, "not a valid secret source", f"write one of {_FORMS}")
 
 
-def _from_file(path: Path) -> Secret:
+def _from_file(path: Path, name: str) -> Secret:
     """The content of the file without its last newline; owner and mode are checked on the open file."""
     try:
         with path.open("rb") as stream:
@@ -242,7 +244,9 @@ def _from_file(path: Path) -> Secret:
                 raise Denied(str(path), "other users can read or write the file", f"chmod 600 {shell_word(path)}")
             return _from_text(read_limited(stream, str(path)), str(path))
     except OSError as error:
-        raise UsageError(str(path), error.strerror or str(error), "write the secret to it, with mode 600") from error
+        raise UsageError(
+            str(path), error.strerror or str(error), f"create this file with the {name} (chmod 600)"
+        ) from error
 
 
 def _from_descriptor(number: int) -> Secret:
@@ -287,11 +291,11 @@ def _from_command(words: tuple[str, ...], seconds: float) -> Secret:
     try:
         run = run_limited(words, seconds)
     except subprocess.TimeoutExpired:
-        raise Unreachable(words[0], f"no secret after {seconds:g} s", "run the command yourself to see why") from None
+        raise Unreachable(words[0], f"timed out after {seconds:g} s", "run the command yourself to see why") from None
     except OSError as error:
         raise UsageError(words[0], error.strerror or str(error), "correct the command in the context") from error
     if run.returncode:
-        raise Denied(words[0], f"exit code {run.returncode}, no secret", "run the command yourself to see why")
+        raise Denied(words[0], f"failed with exit code {run.returncode}", "run the command yourself to see why")
     return _secret(decoded(run.stdout, words[0]).partition("\n")[0], words[0])
 
 
@@ -305,7 +309,9 @@ def _from_text(raw: bytes, what: str) -> Secret:
     mistake = _mistake(value)
     if mistake:
         exact = f'{{ command = ["cat", "{what}"] }}'
-        raise UsageError(what, f"{mistake}, so it was not used", f"correct it; if the secret is really so: {exact}")
+        raise UsageError(
+            what, f"{mistake}, so it was not used", f"correct it; if the secret is correct as it is: {exact}"
+        )
     return _secret(value, what)
 
 
@@ -314,7 +320,7 @@ def _mistake(value: str) -> str:
     if "\n" in value:
         return f"it has {value.count(chr(10)) + 1} lines"
     if value != value.strip():
-        return "it begins or ends with a blank"
+        return "it begins or ends with whitespace"
     if len(value) > 2 and value[0] == value[-1] and value[0] in "\"'":
         return "it is in quotes"
     odd = lookalike(value)
@@ -325,5 +331,5 @@ def _mistake(value: str) -> str:
 
 def _secret(value: str, what: str) -> Secret:
     if not value:
-        raise UsageError(what, "empty", "write the secret there")
+        raise UsageError(what, "empty", "store the secret there")
     return Secret(value)

@@ -116,7 +116,7 @@ def check_may_write(context: Context, break_glass: str = "") -> None:
     """
     name = f"context {context.name}"
     if not context.name:
-        raise Denied("no context chosen", "changes need a context", "choose one with --context NAME or --lab")
+        raise Denied("no context selected", "changes need a context", "choose one with --context NAME or --lab")
     if context.read_only:
         raise Denied(name, "the context is read-only", "choose another context with --context NAME")
     if context.protect and not break_glass:

@@ -61,19 +61,17 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
     if context.endpoint_url and context.kind is ContextKind.AWS:
         try:
             if is_loopback(context.endpoint_url):
-                yield SettingProblem("endpoint_url", "it is this machine, which only the lab may use", "use --lab")
+                yield SettingProblem("endpoint_url", "only the lab may use localhost", "use --lab")
         except UsageError as error:
             yield SettingProblem("endpoint_url", error.why, error.hint)
     for place, cluster_id in enumerate(context.clusters):
         if not _CLUSTER.fullmatch(cluster_id):
-            yield SettingProblem(
-                f"clusters[{place}]", f"{cluster_id!r} is not the id of a cluster", "hsmctl cluster list"
-            )
+            yield SettingProblem(f"clusters[{place}]", f"{cluster_id!r} is not a cluster ID", "hsmctl cluster list")
     for zone, subnet in context.subnets.items():
         if context.region and not zone.startswith(context.region):
-            yield SettingProblem(f"subnets.{zone}", f"this zone is not in {context.region}", f"{context.region}a")
+            yield SettingProblem(f"subnets.{zone}", f"this AZ is not in {context.region}", f"{context.region}a")
         if not re.fullmatch(r"subnet-[0-9a-f]+", subnet):
-            yield SettingProblem(f"subnets.{zone}", f"{subnet!r} is not the id of a subnet", f'{zone} = "subnet-…"')
+            yield SettingProblem(f"subnets.{zone}", f"{subnet!r} is not a subnet ID", f'{zone} = "subnet-…"')
 
 
 def _profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
@@ -90,7 +88,9 @@ def _profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
 
 def _file(key: str, path: Path) -> Iterator[SettingProblem]:
     if not path.is_file():
-        yield SettingProblem(key, f"there is no file {path}", "correct the path; a relative one starts at this file")
+        yield SettingProblem(
+            key, f"there is no file {path}", "correct the path; relative paths start from this file's folder"
+        )
     elif not os.access(path, os.R_OK):
         yield SettingProblem(key, f"{path} cannot be read", f"ls -l {shell_word(path)}")
 
@@ -142,7 +142,7 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
         why = f"only CloudHSM has users; this library would get the PIN {token.user}:PIN"
         yield SettingProblem("user", why, "remove user, or set cluster if the library is CloudHSM's")
     if token.cluster and not _CLUSTER.fullmatch(token.cluster):
-        yield SettingProblem("cluster", f"{token.cluster!r} is not the id of a cluster", "hsmctl cluster list")
+        yield SettingProblem("cluster", f"{token.cluster!r} is not a cluster ID", "hsmctl cluster list")
     yield from _source("password", token.password)
 
 
@@ -153,7 +153,7 @@ def _client(client: ClientEntry) -> Iterator[SettingProblem]:
     if client.exec and shutil.which(client.exec[0]) is None:
         yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command")
     if re.search(r"\s", client.host):
-        yield SettingProblem("host", f"{client.host!r} contains a blank", 'host = "app1.internal"')
+        yield SettingProblem("host", f"{client.host!r} contains whitespace", 'host = "app1.internal"')
 
 
 def _is_source(text: str) -> bool:

@@ -63,7 +63,7 @@ def folders(environ: Mapping[str, str] = os.environ) -> Settings:
 def chosen(flags: Flags, environ: Mapping[str, str]) -> str | None:
     """The chosen context: from the options, HSMCTL_CONTEXT, or the lab if HSMCTL_LAB_HOME is set; else None."""
     if flags.lab and flags.context not in (None, LAB):
-        raise UsageError("--lab and --context", "they choose different contexts", "use only one of them")
+        raise UsageError("--lab and --context", "they select different contexts", "use only one of them")
     typed = LAB if flags.lab else flags.context
     return typed or environ.get("HSMCTL_CONTEXT") or (LAB if environ.get("HSMCTL_LAB_HOME") else None)
 
@@ -111,7 +111,9 @@ def _contexts(path: Path) -> dict[str, Context]:
     _ui(document, path)
     default = document.get("default_context")
     if default == LAB:
-        raise UsageError(f"{path}: default_context", "the lab is never implicit", "use --lab or HSMCTL_CONTEXT=lab")
+        raise UsageError(
+            f"{path}: default_context", "the lab cannot be the default context", "use --lab or HSMCTL_CONTEXT=lab"
+        )
     if default is not None and not isinstance(default, str):
         raise UsageError(f"{path}: default_context", "not a string", 'default_context = "prod"')
     if default is not None and default not in found:
@@ -207,9 +209,7 @@ def _context(name: str, raw: object, path: Path) -> Context:
     what = f"{path}: context.{name}"
     found = table(raw, what, path)
     if (name == LAB) != (found.get("kind", "aws") == "lab"):
-        raise UsageError(
-            what, "the name lab and kind = lab belong together, and lab up writes them", "use another name"
-        )
+        raise UsageError(what, "the name lab and kind = lab are reserved for hsmctl lab up", "use another name")
     values = context_values(found, what, path, of_lab=name == LAB)
     if "secret_access_key_file" in values:
         values["secret_access_key"] = values.pop("secret_access_key_file")

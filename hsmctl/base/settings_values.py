@@ -91,7 +91,7 @@ def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
         if "exec" in row and (ssh := [key for key in ("host", "user", "port") if key in row]):
             raise UsageError(f"{what}[{place}].exec", f"{ssh[0]} is for SSH, which exec replaces", "remove one of them")
         if row["name"] == _THIS_MACHINE and elsewhere:
-            raise UsageError(f"{what}[{place}].name", "local is this machine", "use another name")
+            raise UsageError(f"{what}[{place}].name", "the name local is reserved for this machine", "use another name")
         if row["name"] != _THIS_MACHINE and not elsewhere:
             raise UsageError(f"{what}[{place}]", "needs host, exec or source", _example(f"{what}[{place}].host"))
     return tuple(ClientEntry(**row) for row in rows)
@@ -183,7 +183,7 @@ def _date(raw: object, what: str, _: Path) -> date:
 
 def _account(raw: object, what: str, path: Path) -> str:
     if not re.fullmatch(r"\d{12}", _string(raw, what, path)):
-        raise UsageError(what, "not an account id of twelve digits", _example(what))
+        raise UsageError(what, "not a 12-digit account ID", _example(what))
     return str(raw)
 
 
@@ -196,7 +196,7 @@ def _state(raw: object, what: str, path: Path) -> StateUrl:
 def _kind(raw: object, what: str, path: Path) -> ContextKind:
     word = _string(raw, what, path)
     if word not in list(ContextKind):
-        raise UsageError(what, f"no kind {word}", nearest(word, ContextKind) or "aws")
+        raise UsageError(what, f"unknown kind {word}", nearest(word, ContextKind) or "aws")
     return ContextKind(word)
 
 

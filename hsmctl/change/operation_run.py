@@ -190,15 +190,15 @@ class OperationRun:
             while (news := runner.look(record.step, known)) is None:
                 if (left := until - self.clock.monotonic()) <= 0:
                     break
-                text = f"AWS can still carry out the earlier request; it is repeated in {left:.0f} s"
+                text = f"the earlier request may still complete; retrying in {left:.0f} s"
                 yield StepProgress(record.number, text, timedelta())
                 self.clock.sleep(min(left, _PAUSE_SECONDS))
             return news
         if record.step.effect is Effect.WAIT:
             return None
         raise Conflict(
-            f"step {record.number} of {self.operation.operation_id} may have happened",
-            f"{record.step.says}: hsmctl cannot find out",
+            f"step {record.number} of {self.operation.operation_id} may or may not have run",
+            f"hsmctl cannot check it ({record.step.says})",
             f"check it yourself, then hsmctl operation abandon {self.operation.operation_id} --reason TEXT",
         )
 

@@ -111,8 +111,10 @@ class Operations:
         if len(near) == 1:
             return known[near[0]]
         if near:
-            raise Conflict(f"{len(near)} operations match {operation_id}", ", ".join(near), "give more of the id")
-        why = "the journal does not have it"
+            raise Conflict(
+                f"{len(near)} operations match {operation_id}", ", ".join(near), "give a longer prefix of the ID"
+            )
+        why = "it is not in the journal"
         raise Conflict(f"no operation {operation_id}", why, "hsmctl operation list --all")
 
     def open_one(self, operation_id: str) -> Operation:
@@ -143,7 +145,7 @@ class Operations:
         """Warnings about damaged lines of the journal: operations can be missing."""
         damaged = self.journal.damaged()
         what = f"the journal is damaged in {numbered('line', damaged)}"
-        return (f"{what}: an open operation can be missing; see hsmctl doctor",) if damaged else ()
+        return (f"{what}: an open operation may be missing; see hsmctl doctor",) if damaged else ()
 
     def holder(self, operation: Operation) -> int | None:
         """The id of the local process that is running an open operation, or None."""

@@ -58,7 +58,7 @@ class Surroundings:
             raise Conflict(what, why, f"resume it there; or {again}")
         for path in files:
             if not is_lasting(path):
-                raise Conflict(what, f"it is not known which file {path} was when the operation started", again)
+                raise Conflict(what, f"{path} may not be the same file as when the operation started", again)
         for each, meaning in now.items():
             if meaning != then[each]:
                 why = f"{each} was {then[each] or 'not set'} and is now {meaning or 'not set'}"

@@ -23,7 +23,7 @@ from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change_view import CHANGE, PLAN, change_document, plan_document, plan_lines
+from hsmctl.cli.change_view import CHANGE, PLAN, CompletedChange, change_document, plan_document, plan_lines
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import LONG
@@ -108,7 +108,12 @@ def run_change(
     if finish is not None:
         return finish(plan, events)
     finished = run_with_progress(session, events)
-    return session.show(CHANGE, change_document(finished, plan), region=plan.region)
+    return session.show(CHANGE, completed(session, finished, plan), region=plan.region)
+
+
+def completed(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:
+    """The result of a change, with the command to run next."""
+    return change_document(finished, plan, session.next_command(session, plan, finished.found))
 
 
 def begin(session: Session, options: ChangeOptions) -> None:
@@ -128,10 +133,10 @@ def confirm(what: str, wanted: str, given: str | None, why: str = "it cannot be 
         Denied: the typed text is not `wanted`.
     """
     if given is None and not sys.stdin.isatty():
-        raise UsageError(what, f"{why}, and there is no terminal to confirm it", f"--confirm {wanted}")
+        raise UsageError(what, f"{why}, and there is no terminal to confirm on", f"add --confirm {wanted}")
     if given is None:
         with LINE.hidden():
-            sys.stderr.write(f"{what}: {why}. Type {wanted} to continue: ")
+            sys.stderr.write(f"{what}: {why}. Type {wanted} to confirm: ")
             sys.stderr.flush()
             given = sys.stdin.readline().strip()
     if given != wanted:
@@ -147,7 +152,7 @@ def run_with_progress(session: Session, events: Iterator[Event]) -> OperationFin
             if isinstance(event, OperationFinished):
                 return event
     except KeyboardInterrupt:
-        narrator.say_how_to_follow("interrupted; what AWS has started continues")
+        narrator.say_how_to_follow("interrupted; requests already sent to AWS continue")
         raise
     except HsmctlError:
         narrator.say_how_to_follow("not finished")
@@ -208,7 +213,7 @@ class _Narrator:
         """If the operation is still open, say how to resume it."""
         operations = self.session.connection.operations
         if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
-            self._say(f"{why}: hsmctl operation resume {self.operation_id} continues it")
+            self._say(f"{why}; to continue: hsmctl operation resume {self.operation_id}")
 
     def _say(self, line: str) -> None:
         self.session.out.say(clipped(line))

@@ -24,6 +24,8 @@ class PreconditionRow:
     grade: str
     why: str | None
     way_out: str | None
+    problem: str | None = None
+    """What is wrong; null if it holds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,6 +75,8 @@ class CompletedChange:
     target: str
     found: Mapping[str, str]
     """Results of its steps, such as new ids."""
+    next: str | None = None
+    """The command that shows the result or continues the work."""
 
 
 def plan_document(plan: Plan) -> PlanShown:
@@ -94,11 +98,13 @@ def plan_document(plan: Plan) -> PlanShown:
     )
 
 
-def change_document(finished: OperationFinished, plan: Plan) -> CompletedChange:
+def change_document(finished: OperationFinished, plan: Plan, next_command: str = "") -> CompletedChange:
     """The result of a plan as a document; long texts such as certificates are shown by `operation show` only."""
     found = {name: value for name, value in finished.found.items() if "\n" not in value}
     target = finished.found.get("cluster_id", plan.target)
-    return CompletedChange(operation_id=finished.operation_id, title=plan.title, target=target, found=found)
+    return CompletedChange(
+        operation_id=finished.operation_id, title=plan.title, target=target, found=found, next=next_command or None
+    )
 
 
 def step_document(number: int, step: Step) -> StepRow:
@@ -123,42 +129,51 @@ def _precondition(each: Precondition) -> PreconditionRow:
         grade=each.grade,
         why=each.why or None,
         way_out=each.fix or None,
+        problem=None if each.holds else each.refusal,
     )
 
 
-def plan_lines(plan: PlanShown) -> Iterator[str]:
-    """The plan as text."""
-    yield plan.title
+def plan_lines(plan: PlanShown, *, wide: bool = False) -> Iterator[str]:
+    """The plan as text; `wide` adds how the result of each safety check is known."""
+    yield f"Plan: {plan.title}"
     # All removals have the same preconditions: the text lists each once, the document lists them for each step.
     own = (each for step in plan.steps for each in step.preconditions)
     for each in dict.fromkeys((*plan.preconditions, *own)):
-        yield from _precondition_lines(each, "  ")
+        yield from _precondition_lines(each, wide=wide)
     for step in plan.steps:
         mark = Mark.ATTENTION.glyph if step.effect == Effect.DESTROY else " "
         usually = f" (usually {lasting(timedelta(seconds=step.usual_seconds))})" if step.usual_seconds else ""
-        yield f"{mark} {step.number} {step.says}{usually}"
+        final = " (cannot be undone)" if step.effect == Effect.DESTROY else ""
+        yield f"{mark} {step.number} {step.says}{usually}{final}"
     yield from (f"warning: {warning}" for warning in plan.warnings)
     if plan.cost:
         yield f"cost: {plan.cost}"
-    if plan.confirmation:
-        marks = f"{Mark.ATTENTION.glyph} marks steps that cannot be undone; " if plan.destructive else ""
-        yield f"{marks}confirm with {plan.confirmation}"
 
 
-def _precondition_lines(each: PreconditionRow, indent: str) -> Iterator[str]:
+def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
+    yield from plan_lines(plan, wide=True) if page.wide else map(clipped, plan_lines(plan))
+    confirm = f" and confirm with {plan.confirmation}" if plan.confirmation else ""
+    first = "" if plan.ready else "fix the failed checks, then "
+    yield f"Nothing was changed. To apply the plan, {first}run it without --dry-run{confirm}"
+
+
+def _precondition_lines(each: PreconditionRow, *, wide: bool) -> Iterator[str]:
     mark = Mark.REPORTED if each.holds else Mark.ATTENTION if each.waived else Mark.BAD
-    why = f": {each.why}" if each.why else ""
-    yield f"{indent}{mark.glyph} {each.what} ({each.grade}){why}"
+    why = (each.why or "").removeprefix("unknown: ")
+    details = "" if not why else f" ({why})" if each.holds else f": {why}"
+    yield f"  {mark.glyph} {each.problem or each.what}{details}" + (f" [{each.grade}]" if wide else "")
     if each.waived:
-        yield f"{indent}  waived: {each.waived}"
+        yield f"    overridden: {each.waived}"
     elif not each.holds and each.way_out:
-        yield f"{indent}  fix: {each.way_out}"
+        yield f"    fix: {each.way_out}"
 
 
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
-    yield f"{Mark.REPORTED.glyph} {change.title}: done"
+    yield f"{Mark.REPORTED.glyph} Done: {change.title}"
     for name, value in change.found.items():
         yield f"  {name.replace('_', ' ')}  {value}"
+    if change.next:
+        yield f"next: {change.next}"
 
 
 def _new_names(change: CompletedChange) -> list[str]:
@@ -171,7 +186,7 @@ def _new_names(change: CompletedChange) -> list[str]:
 PLAN: View[PlanShown] = View(
     schema="operation.plan@1",
     document=PlanShown,
-    lines=lambda plan, page: plan_lines(plan) if page.wide else map(clipped, plan_lines(plan)),
+    lines=_dry_run_lines,
     names=lambda plan: [plan.target],
     items=lambda plan: plan.steps,
 )

@@ -9,7 +9,7 @@ from hsmctl.base.errors import Interrupted, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.cli.progress_line import LINE
 
-AT_TERMINAL = "run the command at a terminal"
+AT_TERMINAL = "run the command in a terminal"
 
 
 def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
@@ -21,7 +21,7 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
         UsageError: there is no terminal, or nothing usable was typed, or Ctrl-C was pressed.
     """
     if not sys.stdin.isatty():
-        raise UsageError(prompt, "no terminal to ask at", hint)
+        raise UsageError(prompt, "cannot prompt without a terminal", hint)
     from getpass import getpass
 
     try:

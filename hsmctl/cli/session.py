@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _NAMING = 30.0
 """Default time limit, in seconds, for finding a cluster by its name."""
-_IN_CONTEXT = toml_hint("say where it is stored, beside the user's name", 'password = { file = "…" }')
+_IN_CONTEXT = toml_hint("configure its source next to the user name", 'password = { file = "…" }')
 ALL = "all"
 """Means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
@@ -52,6 +53,8 @@ class Session:
     """Finds the names of a kind that begin with a text, for the shell."""
     read_ahead: Callable[[Connection], None] = lambda _: None
     """Starts the reads that `with_warnings` needs for a plan about a cluster."""
+    next_command: Callable[[Session, Plan, Mapping[str, str]], str] = lambda *_: ""
+    """Finds the command to run after a plan, from the plan and the results of its steps."""
     connect: Connect | None = None
     """Creates the connection; None creates the real one."""
     age: Callable[[], float] = lambda: 0.0
@@ -108,7 +111,7 @@ class Session:
         except Conflict:  # there is no lab, so it has no shared state either
             return self.without_context
         except HsmctlError as error:
-            self.out.say(f"a shared state is not used: {error}")
+            self.out.say(f"the shared state is unavailable: {error}")
             return self.without_context
 
     @property
@@ -121,6 +124,18 @@ class Session:
             region=self._text("region"),
             endpoint_url=self._text("endpoint_url"),
         )
+
+    def context_options(self, region: str | None = None) -> str:
+        """The typed options that a suggested command needs to work in the same context, or in another `region`."""
+        flags = self.flags
+        chosen = {
+            "--context": flags.context,
+            "--profile": flags.profile,
+            "--region": region or flags.region,
+            "--endpoint-url": flags.endpoint_url,
+        }
+        words = [word for option, value in chosen.items() if value for word in (option, value)]
+        return shlex.join(["--lab", *words] if flags.lab else words)
 
     @property
     def names_lab(self) -> bool:
@@ -281,7 +296,7 @@ class Session:
         if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
             return AT_TERMINAL
         return toml_hint(
-            f"{AT_TERMINAL}, or say where it is stored", f'passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
+            f"{AT_TERMINAL}, or configure its source", f'passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
         )
 
 
@@ -307,5 +322,7 @@ def named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, .
     known = {replica.name: replica for replica in replicas}
     for name in names:
         if name not in known:
-            raise Conflict(f"no replica {name}", f"there are {', '.join(known) or 'none'}", "use one of these names")
+            raise Conflict(
+                f"no HSM or token {name}", f"there are {', '.join(known) or 'none'}", "use one of these names"
+            )
     return tuple(replica for replica in replicas if replica.name in names)

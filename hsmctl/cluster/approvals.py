@@ -99,12 +99,12 @@ class Approvals(Service):
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token
-            yield f"the token expired with {len(signed.signers)} of {needed} signatures; there is a new one: sign again"
+            yield f"the token expired with {len(signed.signers)} of {needed} signatures; sign the new one"
             self.clock.sleep(_MARGIN.total_seconds() if request.key_reference else 0)  # its token cannot be deleted
         raise Unreachable(
             request.says,
             f"not enough approvals for {MAX_TOKENS} tokens",
-            "agree on a time with the approvers, then run it again",
+            "agree on a time with the approvers, then run the command again",
         )
 
     def _request_approval(
@@ -157,7 +157,7 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
         mine = request.asked_by.lower()
         if others := sorted({each.user for each in tokens or () if each.service == request.service} - {mine}):
             fix = "wait until it expires, or delete it: hsmctl quorum delete --everybody"
-            why = f"{', '.join(others)} asked for approval before, and one token can be open for a service"
+            why = f"{', '.join(others)} already requested approval, and only one token can be open per service"
             raise Conflict(request.says, why, fix) from None
         if tokens is not None:
             raise

@@ -176,7 +176,7 @@ class Backups(Service):
         every = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
         warnings = (
             *self.failures(backup),
-            "the other accounts see it in lists only after: aws ram promote-resource-share-created-from-policy",
+            "to make it appear in the other accounts' lists, run: aws ram promote-resource-share-created-from-policy",
         )
         return self._sharing(f"share {backup.backup_id}", backup, every, warnings)
 
@@ -192,7 +192,7 @@ class Backups(Service):
             what = f"{backup.backup_id} is not shared with {', '.join(missing) or 'any account'}"
             raise Conflict(what, f"it is shared with: {', '.join(shared) or 'none'}", "hsmctl backup inspect")
         left = [account for account in shared if accounts and account not in accounts]
-        warnings = ("clusters already restored from it stay",)
+        warnings = ("clusters already restored from it are not affected",)
         return self._sharing(f"unshare {backup.backup_id}", backup, left, warnings)
 
     def playbook(self) -> Playbook:

@@ -234,7 +234,7 @@ def _configured(precondition: Precondition, cluster: Cluster, console: CliConsol
     ]
     return replace(
         precondition,
-        what=f"the configuration on {console.host} names exactly the cluster's HSMs",
+        what=f"the configuration on {console.host} matches the cluster's HSMs",
         holds=not stale and not lacking,
         why="; ".join(filter(None, said)) or f"{len(have)} addresses",
         fix=f"hsmctl client configure {shell_word(console.host)}",
@@ -248,7 +248,7 @@ def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Pre
         precondition,
         what="no HSM is being added or removed",
         holds=not moving,
-        why=", ".join(moving) or "from DescribeClusters",
+        why=", ".join(moving),
         fix=f"wait: hsmctl hsm list {cluster.cluster_id}",
     )
 

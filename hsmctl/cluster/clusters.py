@@ -40,12 +40,12 @@ _PER_HSM = timedelta(minutes=30)
 _RESTORED = (
     "do not initialize this cluster: its first HSM restores users, keys and policies",
     "clients need the customer CA of the original cluster",
-    "keys and users deleted since the backup come back, also old passwords and mTLS settings",
+    "the restore brings back keys and users deleted since the backup, and old passwords and mTLS settings",
 )
 _LIMITED = (
     "until the cluster is ACTIVE again, keys, users, quorum and the number of HSMs cannot be changed",
     "a rollback is possible for 24 hours; it loses everything created after the cluster became ACTIVE",
-    "every client of the last 7 days must have used SDK 5.9 or newer; hsmctl cannot check that",
+    "all clients that connected in the last 7 days must use SDK 5.9 or newer; hsmctl cannot check this",
 )
 
 
@@ -148,11 +148,11 @@ class Clusters(Service):
             UsageError: CloudHSM does not allow this number of days.
         """
         if days not in RETENTION_DAYS:
-            raise UsageError(f"{days} days", "the backup retention is 7 to 379 days", "--retention 90")
+            raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
         shorter = cluster.backup_retention_days is not None and days < cluster.backup_retention_days
         step = Step(
             action=ClusterAction.MODIFY_CLUSTER,
-            says=f"keep backups {days} days",
+            says=f"set the backup retention to {days} days",
             # Backups that the shorter retention deletes can be restored for 7 days only.
             effect=Effect.DESTROY if shorter else Effect.CHANGE,
             inputs=_Modification(days=days).stored(),
@@ -161,7 +161,7 @@ class Clusters(Service):
         warnings = (
             ("older backups will be deleted; to keep some of them, run hsmctl backup retain first",) if shorter else ()
         )
-        title = f"keep the backups of {cluster.cluster_id} {days} days"
+        title = f"keep the backups of {cluster.cluster_id} for {days} days"
         return self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
 
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
@@ -176,7 +176,9 @@ class Clusters(Service):
         back = hsm_type == "hsm1.medium"
         if back and (cluster.rollback_until is None or cluster.rollback_until <= self.clock.now()):
             until = (
-                f"the rollback ended {cluster.rollback_until}" if cluster.rollback_until else "AWS offers no rollback"
+                f"the rollback period expired on {cluster.rollback_until}"
+                if cluster.rollback_until
+                else "AWS offers no rollback"
             )
             raise Conflict(f"{name} cannot be rolled back to {hsm_type}", until, "restore a backup into a new cluster")
         asked = (SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)

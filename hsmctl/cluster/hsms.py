@@ -208,7 +208,7 @@ class Hsms(Service):
         if leaving and not total - len(leaving) and has_keys(cluster):
             warnings += (
                 "without HSMs no client can use the keys; hsmctl cluster scale restores them from the backup",
-                "it then asks for the old addresses; if AWS gives others, clients must be configured again",
+                "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
             )
         return self.connection.plan(
             "cluster", title, cluster, steps, about, warnings=tuple(warnings), cost=self._cost(joining - len(leaving))
@@ -236,7 +236,7 @@ class Hsms(Service):
         except CloudHsmRefusal as refusal:
             if not creation.old_address:
                 raise
-            yield f"AWS refused {creation.old_address} ({refusal.why}); asking for any address"
+            yield f"AWS refused {creation.old_address} ({refusal.why}); requesting any free address"
             hsm = self.plane.create_hsm(found["cluster_id"], creation.zone)
         return {creation.name: hsm.hsm_id}
 
@@ -281,7 +281,7 @@ class Hsms(Service):
         if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
             hsm_id = found.get(creation.name, f"an HSM in {creation.zone}")
             raise Conflict(
-                f"{hsm_id} does not exist any more",
+                f"{hsm_id} no longer exists",
                 f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
                 f"hsmctl hsm list {cluster.cluster_id}",
             )
@@ -372,7 +372,10 @@ class Hsms(Service):
             elif said := address_advice(cluster, state.value):
                 told[f"client {host}"] = said
         addresses = ", ".join(hsm.address for hsm in cluster.active_hsms if hsm.address)
-        return {**dict(sorted(told.items())), "other clients": f"not checked; each needs one of {addresses}"}
+        return {
+            **dict(sorted(told.items())),
+            "other clients": f"not checked; each must be configured with one of {addresses}",
+        }
 
     def _in_zone(self, zone: str, found: StepResults) -> tuple[Hsm, ...]:
         """The HSMs of a zone that exist or are being created."""
@@ -415,7 +418,7 @@ def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
     if len(new) == 1:
         return new[0]
     raise OperationFailed(
-        f"{deletion.hsm} does not exist any more",
+        f"{deletion.hsm} no longer exists",
         f"{deletion.zone} has {len(new)} new HSMs, and it is unclear which one replaced it",
         "choose an HSM: hsmctl hsm list, then hsmctl hsm remove ID",
     )

@@ -65,8 +65,8 @@ class PlannedTokens(Service):
             exact, permanent = TokenInputs.at(inputs, end).token, inputs.get("place")
             for planned, identity in ((exact, exact_identity), (permanent, permanent_identity)):
                 if planned is not None and (now := identity(replica, token)) != planned:
-                    why = f"the plan was made for {planned}, this is {now}"
-                    raise Conflict(f"{replica.name} is another token now", why, _FIX)
+                    why = f"the plan was made for {planned}, but it is now {now}"
+                    raise Conflict(f"{replica.name} now refers to a different token", why, _FIX)
             yield replica, token
 
     def opened_for(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:

@@ -62,7 +62,7 @@ class LabRunner(Service):
             Unreachable: the process of an HSM is not running.
         """
         status = self._program.start(options)
-        yield f"lab at {status.endpoint_url}"
+        yield f"AWS endpoint of the lab: {status.endpoint_url}"
         for node in status.nodes:
             if node.quarantined:
                 yield f"{node.hsm_id} has {counted(node.quarantined, 'unfinished object')} in quarantine"
@@ -75,7 +75,6 @@ class LabRunner(Service):
             yield from self._seed(cluster, options.seed_keys)
         self._check_nodes(_NOT_UP)
         self._program.equip(cluster.cluster_id)
-        yield f"{cluster.cluster_id} is ACTIVE with {len(cluster.active_hsms)} HSMs"
 
     def status(self) -> LabStatus:
         """The current state of the lab; changes nothing."""
@@ -163,13 +162,13 @@ class LabRunner(Service):
         for hsm in cluster.hsms:
             if hsm.creation_failed:
                 command = f"hsmctl --lab hsm remove {hsm.hsm_id}"
-                raise Conflict(f"{hsm.hsm_id} does not become ACTIVE", hsm.message.rstrip("."), command)
+                raise Conflict(f"{hsm.hsm_id} did not become ACTIVE", hsm.message.rstrip("."), command)
         lasting = [fault for fault in self._program.faults() if fault.heals is None]
         for hsm in cluster.hsms:
             for fault in lasting:
                 if fault.name == _KEPT_BY.get(hsm.state) and fault.hsm in (None, hsm.hsm_id):
                     raise Conflict(
-                        f"{hsm.hsm_id} does not become ACTIVE",
+                        f"{hsm.hsm_id} did not become ACTIVE",
                         f"the fault {fault.name} keeps it {hsm.state}",
                         f"hsmctl lab fault clear {fault.fault_id}",
                     )
@@ -177,7 +176,7 @@ class LabRunner(Service):
     def _seed(self, cluster: Cluster, count: int) -> Iterator[str]:
         """Create the missing seed keys."""
         if count and (made := self._program.seed(cluster.hsms[0].hsm_id, count)):
-            yield f"created {made} seed keys"
+            yield f"created {made} sample keys"
 
     def _apply(self, connection: Connection, plan: Plan, options: LabOptions) -> Iterator[str]:
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.

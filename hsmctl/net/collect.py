@@ -101,7 +101,7 @@ class NetCollector(Service):
         """
         if not (ends.clients or ends.members):
             raise UsageError(
-                "no client to collect for", "none is given or registered", "hsmctl net collect --client ID|IP|CIDR"
+                "no client to collect data for", "none is given or registered", "hsmctl net collect --client ID|IP|CIDR"
             )
         asked = _selected_hsm(ends.cluster, hsm_id)
         caller = self.account.caller()

@@ -91,7 +91,7 @@ class BucketAccess:
         except BucketFailed as error:
             if not self.offline_until():
                 raise
-            self._warn("offline: locks and new holds of other machines are not seen", error)
+            self._warn("working offline: locks and new holds from other machines are not visible", error)
 
     @contextmanager
     def optional(self, consequence: str) -> Iterator[None]:

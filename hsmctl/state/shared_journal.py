@@ -12,7 +12,7 @@ from hsmctl.state.entry_log import EntryLog
 from hsmctl.state.io.journal_file import new_record
 from hsmctl.state.rules.chain import ACCEPTED, SharedEntry
 
-OUT_OF_DATE = "using this machine's copy of the shared state, which can be out of date"
+OUT_OF_DATE = "using this machine's copy of the shared state, which may be out of date"
 NOT_SENT = "stored on this machine only, until the shared state can be written"
 
 _RESULTS = frozenset(

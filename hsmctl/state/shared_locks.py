@@ -96,7 +96,7 @@ class HeldLease:
         return Conflict(
             f"{self._target} is being changed",
             f"by {there} for {age(self._clock.now(), there.since)}, last seen {lasting(found.age)} ago",
-            f"wait: the lock ends at most {lasting(LIFE)} after its process; to break it: {unlock}",
+            f"wait (the lock expires {lasting(LIFE)} after its process stops), or break it: {unlock}",
         )
 
 
@@ -172,7 +172,7 @@ class SharedLocks:
         self.journal.append("lock-break", {"cluster": name, "holder": str(lease), "reason": reason})
         broken = replace(lease, ended=f"broken by {self._new_lease()}: {reason}")
         if not self.bucket.put(lease_key(name), broken.encoded(), found.version):
-            raise Conflict(f"the lock on {name} was not broken", "its holder has just written it", "hsmctl team status")
+            raise Conflict(f"the lock on {name} was not broken", "its holder has just renewed it", "hsmctl team status")
         return self._lock(name, found)
 
     def _new_lease(self) -> Lease:

@@ -117,7 +117,7 @@ class Timelines(Service):
             events = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
             more = tuple(_warning(event, self.clock.now()) for event in events)
         except HsmctlError as error:
-            more = (f"UNKNOWN whether someone else is changing this cluster: {error}",)
+            more = (f"could not check whether someone else is changing this cluster: {error}",)
         return replace(plan, warnings=(*plan.warnings, *more))
 
     def _changes_by_others(self, cluster_id: str) -> tuple[CloudTrailEvent, ...]:
@@ -161,7 +161,9 @@ class Timelines(Service):
     def _interfaces(self, scope: _Scope) -> _SourceEvents:
         found = self.account.described([scope.cluster_id])
         if not found:
-            raise Conflict(f"{scope.cluster_id} is gone", "its interfaces are unknown", "hsmctl cluster list")
+            raise Conflict(
+                f"{scope.cluster_id} no longer exists", "its network interfaces are unknown", "hsmctl cluster list"
+            )
         return _SourceEvents(more_queries=self._network_queries(found[0]))
 
     def _network_queries(self, cluster: Cluster) -> list[_SourceQuery]:
@@ -185,14 +187,14 @@ class Timelines(Service):
 
     def _stream_events(self, hsm_id: str, scope: _Scope) -> _SourceEvents:
         logged = self.use(AwsAuditLog).entries(scope.cluster_id, hsm_id, scope.since, scope.until)
-        remark = f"{logged.unreadable} events are not audit entries" if logged.unreadable else ""
+        remark = f"{logged.unreadable} log events could not be parsed" if logged.unreadable else ""
         return _SourceEvents(list(of_stream(hsm_id, logged.entries, self.clock.now())), remark)
 
     def _gap_remark(self, recorded: CloudTrailEvents, since: datetime) -> str:
         if recorded.cut:
-            return "there are too many events, the oldest are missing: choose a shorter period"
+            return "too many events, so the oldest are not shown; choose a shorter period"
         if self.clock.now() - since > HISTORY:
-            return "CloudTrail only keeps the events of 90 days"
+            return "CloudTrail keeps events for 90 days only"
         return ""
 
 
@@ -200,4 +202,4 @@ def _warning(event: CloudTrailEvent, now: datetime) -> str:
     minutes = int((now - event.at).total_seconds() // 60)
     tried = f", refused: {event.error}" if event.error else ""
     late = int(CLOUDTRAIL_DELAY.total_seconds() // 60)
-    return f"{event.who} called {event.name} {minutes} min ago{tried} (reported by CloudTrail, up to {late} min late)"
+    return f"{event.who} called {event.name} {minutes} min ago{tried} (from CloudTrail, which can lag {late} min)"

@@ -45,7 +45,7 @@ class UnfinishedWorkFinder(Service):
         try:
             return *found, *self._in_time(lambda: self._remains(every), "CloudHSM", deadline)
         except HsmctlError as error:
-            return *found, of_error("what drills left", error)
+            return *found, of_error("leftovers of drills", error)
 
     def beside_probes(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """The unfinished work that the probe of no cluster shows."""

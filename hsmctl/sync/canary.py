@@ -77,7 +77,7 @@ class Canaries(Service):
     def _test_keys(self, replicas: Sequence[Replica], count: int, seconds: float) -> CanaryRun:
         ready = [replica for replica in replicas if not replica.absent]
         if not ready:
-            raise Conflict("no test key created", "no replica can be read", "hsmctl hsm list")
+            raise Conflict("no test key created", "no HSM or token can be read", "hsmctl hsm list")
         self._check_user(ready[0])
         cleared = tuple(self._destroy_leftovers(ready))
         makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]

@@ -34,7 +34,7 @@ _AT_ONCE = 6
 _MOST_SINGLE_KEYS = 20
 """If the attributes of more keys differ, an HSM lists those of all keys."""
 _AGAIN = "keys may have changed meanwhile; try again"
-_OTHERWISE = "if this happens again, this client cannot read single HSMs; use --via login"
+_OTHERWISE = "if this happens again, this client cannot read HSMs individually; use --via login"
 
 
 class EachHsmChecks(Service):

@@ -56,4 +56,4 @@ class ClusterHolds(Service):
 def check_reason(reason: str) -> None:
     """Refuse an empty reason."""
     if not reason.strip():
-        raise UsageError("--reason", "the reason is empty", "--reason TEXT; the journal keeps it")
+        raise UsageError("--reason", "the reason is empty", "add --reason TEXT; it is recorded in the journal")

@@ -91,7 +91,7 @@ class KeyRepair(Service):
         """
         if value not in REPAIRABLE.get(name, ()):
             able = "; ".join(f"{each}={'|'.join(values)}" for each, values in REPAIRABLE.items())
-            raise UsageError(f"{name}={value}", "that is not mended", f"possible values: {able}")
+            raise UsageError(f"{name}={value}", "this attribute cannot be repaired", f"possible values: {able}")
         found = self._repairable_key(cluster, access, key)
         if name not in found.differing:
             has = found.attributes.get(name, "no value")
@@ -143,15 +143,17 @@ class KeyRepair(Service):
             raise Conflict(f"key {key}", f"user {self._user()} sees {known}", "name the key by its reference, 0x…")
         (found,) = keys
         if found.coverage != FULL:
-            why = f"its coverage is {found.coverage}: key material is not mended by hsmctl"
-            raise Conflict(_named(found), why, f"wait for the service, then hsmctl sync check {cluster.cluster_id}")
+            why = f"its coverage is {found.coverage}: hsmctl does not repair key material"
+            raise Conflict(
+                _named(found), why, f"wait for AWS to copy the key, then run hsmctl sync check {cluster.cluster_id}"
+            )
         if found.manage_quorum != 0:
             needs = "an unknown number of" if found.manage_quorum is None else str(found.manage_quorum)
             raise Conflict(_named(found), f"changing it needs {needs} approvals", "use cloudhsm-cli on a client host")
         return found
 
     def _hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "no HSM is removed until the hold is released"
+        yield "no HSM can be removed until you release the hold"
         self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
         return {"hold": _HOLD_REASON}
 
@@ -207,7 +209,7 @@ class KeyRepair(Service):
     def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step) -> Plan:
         hold = Step(
             action=RepairAction.HOLD,
-            says=f"hold {cluster.cluster_id}: no HSM is removed",
+            says=f"put {cluster.cluster_id} on hold to block deletions",
             effect=Effect.CHANGE,
             inputs=_ClusterInputs(cluster_id=access.cluster_id, host=access.host).stored(),
         )

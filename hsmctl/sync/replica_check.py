@@ -69,7 +69,7 @@ class ReplicaChecks(Service):
         """
         if not self.permission.everything and not self.permission.patterns:
             raise Denied(
-                "no key may be used for proofs",
+                "--deep is not allowed to use any key",
                 "the context does not set deep_allow",
                 toml_hint("list the labels of the keys that may be used once on every HSM", "deep_allow"),
             )
@@ -169,7 +169,7 @@ class ReplicaChecks(Service):
         needed = len(allowed) / USES_PER_SECOND
         if self.clock.monotonic() + needed > deadline:
             raise Unreachable(
-                f"{replica.name}: no time to use {counted(len(allowed), 'key')}",
+                f"{replica.name}: not enough time to use {counted(len(allowed), 'key')}",
                 f"at {USES_PER_SECOND:.0f} keys per second it takes {needed:.0f} s",
                 "set a longer --timeout",
             )

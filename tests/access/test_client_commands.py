@@ -36,7 +36,7 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
         ExitCode.OK,
         [
             f"✓ 2 clients configured for {CLUSTER}",
-            "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies",
+            "no sync check in the last 24 h (run hsmctl sync check)",
         ],
     )
     wide = hsmctl(world(), "client", "check", "app1", "-o", "wide").out

@@ -278,7 +278,7 @@ def test_a_user_is_made_with_two_signatures_after_a_token_that_nobody_signed(key
     assert create(world, tmp_path).code == ExitCode.CONFLICT  # no bundle file is given
     ran = create(world, tmp_path, "--bundle", str(bundle))
     assert ran.code == ExitCode.OK
-    assert "the token expired with 0 of 2 signatures; there is a new one: sign again" in ran.err
+    assert "the token expired with 0 of 2 signatures; sign the new one" in ran.err
     assert held(world, "alice") == list(HSMS)
 
 
@@ -326,7 +326,7 @@ def test_one_token_of_a_service_is_open_at_a_time(tmp_path: Path) -> None:
     cluster = world.consoles.cluster
     cluster.values["user"], cluster.one_token, cluster.tokens = 2, True, {"old": ("bob", "user")}
     ran = create(world, tmp_path, "--bundle", bundle)
-    assert (ran.code, "bob asked for approval before" in ran.err) == (ExitCode.CONFLICT, True)
+    assert (ran.code, "bob already requested approval" in ran.err) == (ExitCode.CONFLICT, True)
     assert cluster.tokens == {"old": ("bob", "user")}  # it is not ours to delete
     cluster.tokens, cluster.lists_tokens = {"old": ("admin", "user")}, False
     ran = create(world, tmp_path, "--bundle", bundle)

@@ -20,7 +20,7 @@ def test_a_healthy_cluster() -> None:
         "✓  crypto_user  crypto-user               no      full",
         "reported by app1, connected to 3 of 3 ACTIVE HSMs",
         "not asked: keys, quorum values and trust anchors",
-        "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies",
+        "no sync check in the last 24 h (run hsmctl sync check)",
     ]
 
 

@@ -167,7 +167,11 @@ def test_unknown_states_are_kept_and_times_without_a_zone_are_utc(emulated: Emul
         (("CloudHsmAccessDeniedException", 400), Denied("cloudhsm:CreateHsm denied", "why"), "cloudhsm:CreateHsm"),
         (("AccessDeniedException", 403), Denied("cloudhsm:CreateHsm denied", "why"), "cloudhsm:CreateHsm"),
         (("ExpiredTokenException", 400), Denied("AWS session expired", "why"), "aws sso login"),
-        (("UnrecognizedClientException", 400), Denied("AWS does not know these credentials", "why"), "aws sso login"),
+        (
+            ("UnrecognizedClientException", 400),
+            Denied("AWS does not recognize these credentials", "why"),
+            "aws sso login",
+        ),
         (("CloudHsmInvalidRequestException", 400), CloudHsmRefusal("cloudhsm:CreateHsm refused", "why"), "hsmctl"),
         (("CloudHsmResourceNotFoundException", 400), CloudHsmRefusal("cloudhsm:CreateHsm refused", "why"), "hsmctl"),
         (
@@ -214,7 +218,7 @@ def test_a_silent_service_fails_within_the_time_limit() -> None:
         aws = Aws(region=REGION, endpoint_url=url, access_key_id=KEY_ID, secret_access_key=Secret("x"), time_limit=1.0)
         for read in (aws.plane.clusters, aws.plane.backups, aws.identity().caller):
             began = time.monotonic()
-            with pytest.raises(Unreachable, match=r"Read timeout|no answer before the deadline"):
+            with pytest.raises(Unreachable, match=r"Read timeout|timed out"):
                 read()
             assert time.monotonic() - began < 4
 
@@ -242,7 +246,7 @@ def test_environment_variables_do_not_redirect_lab_requests(
         (lambda url: connect(url, key_id=None), Denied, "no AWS credentials"),
         (lambda url: connect(url, region=None), UsageError, "no AWS region"),
         (lambda url: Aws(profile="nowhere", region=REGION, endpoint_url=url), UsageError, "nowhere"),
-        (lambda url: connect(url, key_id="AKIAIOSFODNN7EXAMPLE"), Denied, "does not know these credentials"),
+        (lambda url: connect(url, key_id="AKIAIOSFODNN7EXAMPLE"), Denied, "does not recognize these credentials"),
         (lambda _: connect("127.0.0.1:80"), UsageError, "not an http or https URL"),
     ],
     ids=["credentials", "region", "profile", "foreign key", "endpoint"],

@@ -81,8 +81,8 @@ def test_a_private_file_is_read_without_its_last_newline(tmp_path: Path, content
 @pytest.mark.parametrize(
     ("content", "cause"),
     [
-        ("pin \n", "ends with a blank"),
-        ("\u00a0pin", "ends with a blank"),
+        ("pin \n", "ends with whitespace"),
+        ("\u00a0pin", "ends with whitespace"),
         ("pin\n# prod\n", "2 lines"),
         ("“pin”", "left double quotation mark"),
         ("pi\u200bn", "zero width space"),

@@ -185,7 +185,7 @@ def test_a_step_that_may_have_happened_is_not_repeated(estate: Estate) -> None:
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
     blind = Playbook({action: Runner(estate.run) for action in ACTIONS})
-    with pytest.raises(Conflict, match="may have happened"):
+    with pytest.raises(Conflict, match="may or may not have run"):
         list(estate.operations().resume("OP1", blind, confirmed=True))
     assert estate.calls == [ClusterAction.CREATE_HSM]
 

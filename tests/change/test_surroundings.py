@@ -44,7 +44,7 @@ def test_paths_are_made_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize("path", ["ca.key", "~/ca.key", "/dev/fd/63", "/dev/stdin"])
 def test_a_path_that_depends_on_the_process_is_refused(path: str) -> None:
     uses = Uses(files=("", path))
-    with pytest.raises(Conflict, match=f"which file {path} was"):
+    with pytest.raises(Conflict, match=f"{path} may not be the same file"):
         around().check(started(uses), [uses])
 
 

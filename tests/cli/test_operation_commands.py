@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from support.command_run import Ran, hsmctl
 from support.screens.operation_world import BEGUN, OTHER, with_operation
-from support.world import CLUSTER, ZONES, World, lab_context
+from support.world import CLUSTER, REGION, ZONES, World, lab_context
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import ExitCode, Interrupted, Unreachable
@@ -23,7 +23,7 @@ def test_a_dry_run_prints_the_plan_and_changes_nothing(tmp_path: Path) -> None:
     ran = hsmctl(world, "hsm", "add", "--zone", ZONES[0], "--dry-run", folder=tmp_path)
 
     assert (ran.code, ran.err) == (ExitCode.OK, "")
-    assert ran.out.splitlines()[0] == f"add 1 HSM to {CLUSTER}"
+    assert ran.out.splitlines()[0] == f"Plan: add 1 HSM to {CLUSTER}"
     assert "1 create an HSM in eu-central-1a" in ran.out
     assert "2 wait until the HSM is ACTIVE (usually 6 min)" in ran.out
     assert (world.journal.written, len(world.plane.held[CLUSTER].hsms)) == ([], 3)
@@ -38,6 +38,15 @@ def test_a_change_reports_progress_on_standard_error_and_prints_the_new_id(tmp_p
     assert (ran.code, ran.out) == (ExitCode.OK, "hsm-new00000003\n")
     assert "  1 create an HSM in eu-central-1a" in ran.err.splitlines()
     assert "    hsm-new00000003 is create_in_progress" in ran.err.splitlines()
+
+
+def test_a_change_ends_with_the_next_command(tmp_path: Path) -> None:
+    world = World()
+    lines = hsmctl(world, "hsm", "add", "--region", REGION, folder=tmp_path).out.splitlines()
+
+    assert lines[0] == f"✓ Done: add 1 HSM to {CLUSTER}"
+    assert lines[-1] == f"next: hsmctl status {CLUSTER} --region {REGION}"
+    assert hsmctl(world, *lines[-1].split()[2:], folder=tmp_path).err == ""
 
 
 class Broken(World):
@@ -86,7 +95,7 @@ def test_ctrl_c_at_a_password_prompt_leaves_no_open_operation(tmp_path: Path) ->
     world = World()
     world.plane.create_hsm = raising(Interrupted("password of admin", "interrupted"))
     assert hsmctl(world, "hsm", "add", folder=tmp_path).code == ExitCode.INTERRUPTED
-    assert "no operations are open" in hsmctl(world, "operation", "list", folder=tmp_path).err
+    assert "no open operations" in hsmctl(world, "operation", "list", folder=tmp_path).err
 
 
 def raising(error: Exception) -> Callable[..., None]:
@@ -107,7 +116,7 @@ def test_operations_are_listed_shown_and_abandoned(tmp_path: Path) -> None:
 
     given_up = hsmctl(world, "operation", "abandon", BEGUN, "--reason", "by hand", "-o", "json", folder=tmp_path)
     assert given_up.document["data"]["reason"] == "by hand"
-    assert "no operations are open" in hsmctl(world, "operation", "list", folder=tmp_path).err
+    assert "no open operations" in hsmctl(world, "operation", "list", folder=tmp_path).err
     rows = hsmctl(world, "operation", "list", "--all", "-o", "json", folder=tmp_path).document["data"]
     assert [(row["target"], row["state"]) for row in rows] == [(OTHER, OperationState.ABANDONED)]
     assert hsmctl(world, "operation", "list", "--all", folder=tmp_path).out.splitlines()[1].startswith("?")
@@ -154,4 +163,4 @@ def test_a_change_that_cannot_be_undone_is_confirmed_by_typing(
             confirm("delete it", "3d4e5f", None)
     else:
         confirm("delete it", "3d4e5f", None)
-    assert "Type 3d4e5f to continue" in capsys.readouterr().err
+    assert "Type 3d4e5f to confirm" in capsys.readouterr().err

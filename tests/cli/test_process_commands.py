@@ -94,7 +94,7 @@ def test_no_prompt_without_a_terminal(environ: dict[str, str], tmp_path: Path) -
         [*PROGRAM, "-c", "t", "key", "list"], env=variables, stdin=subprocess.DEVNULL, capture_output=True, check=False
     )
     assert run.returncode == 2
-    assert b"no terminal to ask at" in run.stderr
+    assert b"cannot prompt without a terminal" in run.stderr
 
 
 def test_the_passphrase_of_a_key_file_can_come_from_a_file(environ: dict[str, str], tmp_path: Path) -> None:

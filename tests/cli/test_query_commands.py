@@ -34,7 +34,7 @@ def test_cluster_list_shows_state_and_hsms_of_each_zone() -> None:
     assert ran.code == ExitCode.OK
     assert ran.err == ""
     assert ran.out.splitlines() == [
-        "   CLUSTER              NAME  STATE   HSMS  ZONES        TYPE          MODE  AGE",
+        "   CLUSTER              NAME  STATE   HSMS  AZS          TYPE          MODE  AGE",
         "✓  cluster-a2b3c4d5e6f  lab   ACTIVE   3/3  a:1 b:1 c:1  hsm2m.medium  FIPS  3 d",
     ]
 

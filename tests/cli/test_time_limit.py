@@ -26,7 +26,7 @@ def test_a_client_host_that_hangs_ends_by_the_time_limit(words: tuple[str, ...])
     began = time.monotonic()
     ran = hsmctl(world, *words, "--timeout", "300ms")
     assert time.monotonic() - began < 10
-    assert (ran.code, "the time limit is over" in ran.err) == (ExitCode.UNKNOWN, True)
+    assert (ran.code, "timed out" in ran.err) == (ExitCode.UNKNOWN, True)
 
 
 def test_a_sync_check_has_a_limit_too_and_keeps_what_aws_counts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,4 +75,4 @@ def test_a_change_at_its_time_limit_says_how_to_resume_it(tmp_path) -> None:
     ran = hsmctl(world, "hsm", "add", "--timeout", "1h", folder=tmp_path)
     assert ran.code == ExitCode.UNKNOWN
     assert "operation resume" in ran.err
-    assert "the time limit is over" in ran.err
+    assert "timed out" in ran.err

@@ -46,7 +46,8 @@ def test_options_accept_a_name() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "says"), [("nobody", f"clusters here: {ONE.cluster_id} (prod)"), ("test", "2 clusters are named test")]
+    ("name", "says"),
+    [("nobody", f"available clusters: {ONE.cluster_id} (prod)"), ("test", "2 clusters are named test")],
 )
 @pytest.mark.parametrize("words", [("hsm", "list"), ("cluster", "delete"), ("status",)], ids=" ".join)
 def test_an_unknown_or_ambiguous_name_is_refused_and_the_clusters_are_listed(

@@ -67,7 +67,7 @@ def test_unsuitable_subnets_are_refused(subnets: list[ClusterSubnet], why: str, 
 def test_one_zone_needs_a_reason_and_dual_stack_needs_ipv6_prefixes(tmp_path: Path) -> None:
     _, connection = opened(world.three_hsms(), tmp_path)
     one = replace(WANTED, subnets=("subnet-a",))
-    assert ["two zones" in each.what for each in connection.use(Clusters).plan_create(one, {}).unmet] == [True]
+    assert ["2 AZs" in each.what for each in connection.use(Clusters).plan_create(one, {}).unmet] == [True]
     assert connection.use(Clusters).plan_create(one, {SafetyCheck.ZONES: "a test"}).unmet == ()
     dual = connection.use(Clusters).plan_create(replace(WANTED, network_type="DUALSTACK"), {})
     assert ["IPv6" in each.what for each in dual.unmet] == [True]

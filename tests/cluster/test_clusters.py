@@ -175,7 +175,7 @@ def test_an_hsm_that_disappears_while_waiting_is_a_conflict() -> None:
         if isinstance(event, StepDone):
             break
     region.plane.held[world.CLUSTER] = world.three_hsms()
-    with pytest.raises(Conflict, match="does not exist any more"):
+    with pytest.raises(Conflict, match="no longer exists"):
         list(events)
 
 

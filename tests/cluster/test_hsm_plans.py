@@ -101,7 +101,7 @@ class Trip:
 
 
 TRIPS = (
-    Trip(store_linked, SafetyCheck.KEY_STORE, "orders is linked", "keep two", world.three_hsms, HSMS[:2], waivers=TOLD),
+    Trip(store_linked, SafetyCheck.KEY_STORE, "orders is linked", "keep 2", world.three_hsms, HSMS[:2], waivers=TOLD),
     Trip(stores_denied, SafetyCheck.KEY_STORE, "unknown: kms:Desc", "iam policy"),
     Trip(held, SafetyCheck.HOLD, "key lost", "hold release"),
     Trip(hold_unreadable, SafetyCheck.HOLD, "unknown: the hold", "hold release"),
@@ -111,7 +111,7 @@ TRIPS = (
     Trip(
         lambda _: None,
         SafetyCheck.SIZE,
-        "1 would",
+        "1 ACTIVE HSM would",
         "--allow-outage",
         world.three_hsms,
         HSMS[:2],
@@ -136,7 +136,7 @@ def test_each_safety_check_fails_alone_with_its_reason_and_fix(trip: Trip, tmp_p
 
     assert {each.key for each in plan.unmet} == {trip.key}
     unmet = plan.unmet[0]
-    assert trip.why in unmet.why
+    assert trip.why in f"{unmet.refusal}: {unmet.why}"
     assert trip.fix in unmet.fix
     before = outside.plane.held[CLUSTER]
     with pytest.raises(Conflict):
@@ -164,7 +164,7 @@ def test_a_removal_that_leaves_one_zone_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("bend", "says"),
     [
-        (stores_denied, "cannot check that no KMS key store needs"),
+        (stores_denied, "cannot check that no KMS key store depends"),
         (held, "the cluster is on hold"),
         (unequal, "different numbers of token keys"),
     ],

@@ -55,7 +55,7 @@ def parked(folder: Path) -> tuple[World, Connection]:
 
 def test_the_old_addresses_come_back_also_in_two_steps(tmp_path: Path) -> None:
     world, connection = parked(tmp_path)
-    assert scale(connection, 1)["client app1"].startswith("has a valid address, and some that no HSM has")
+    assert scale(connection, 1)["client app1"].startswith("has one valid address, but also stale ones")
     scale(connection, 3)
     assert sorted(hsm.address for hsm in world.plane.held[CLUSTER].hsms) == OLD
 

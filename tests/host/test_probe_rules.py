@@ -143,8 +143,11 @@ def test_without_a_probe_the_static_verdict_counts() -> None:
 def test_missing_and_incomplete_static_analysis_are_distinguished() -> None:
     refused = result(ProbeAnswer.REFUSED, opens=0)
     assert combine(None, refused).verdict is combine("unknown", refused).verdict is ProbeVerdict.BLOCKED
-    assert combine(None, refused).sentence == "the connection is refused; there is no static analysis"
-    assert combine("unknown", refused).sentence == "the connection is refused; the static analysis is incomplete"
+    assert combine(None, refused).sentence == "connection refused; the AWS configuration was not checked"
+    assert (
+        combine("unknown", refused).sentence
+        == "connection refused; the AWS configuration could only be checked in part"
+    )
 
 
 @pytest.mark.parametrize("static", list(ProbeVerdict))

@@ -92,7 +92,7 @@ def test_an_invalid_csr_is_not_signed(authority: Authority) -> None:
 
 def test_the_error_names_the_wrong_or_missing_ca_file(tmp_path: Path, authority: Authority) -> None:
     (tmp_path / "ca" / CERTIFICATE).write_text(root("another", NOW).pem)
-    with pytest.raises(Conflict, match="the key is not that of the certificate"):
+    with pytest.raises(Conflict, match="the private key does not match the certificate"):
         authority.sign(csr(HSM_KEY))
     (tmp_path / "ca" / CERTIFICATE).unlink()
     with pytest.raises(Conflict, match=f"{CERTIFICATE} is missing"):

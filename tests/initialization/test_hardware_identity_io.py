@@ -119,7 +119,7 @@ def _hardware(issuer: Issuer, *, ca: bool = True, days: tuple[int, int] = (-1, 3
         Case("the AWS hardware certificate expired on 2026-11-13", aws_hardware=_hardware(AWS, days=LATE)),
         Case("the HSM certificate expired on 2026-11-13", hsm=HARDWARE.sign(REQUEST, NOW, LATE)),
         Case("the HSM certificate is valid only from 2026-12-03", hsm=HARDWARE.sign(REQUEST, NOW, EARLY)),
-        Case("the key of the certificate signing request is not that of the HSM certificate", csr=csr(OTHER_KEY)),
+        Case("the key of the certificate signing request does not match the HSM certificate", csr=csr(OTHER_KEY)),
         Case(
             "the certificate signing request is not signed by its own key",
             csr=tampered(REQUEST, b"somebody", b"somebodx"),

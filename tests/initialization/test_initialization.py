@@ -99,7 +99,7 @@ FALSE = (
         "manufacturer hardware certificate expired",
         replace(SHOWN, manufacturer_hardware=MANUFACTURER.below("hardware", NOW, HARDWARE_KEY, days=(-20, -10)).pem),
     ),
-    WrongHardware("key of the certificate signing request is not that", replace(SHOWN, csr=csr(OTHER_KEY))),
+    WrongHardware("key of the certificate signing request does not match", replace(SHOWN, csr=csr(OTHER_KEY))),
     WrongHardware("AWS hardware certificate is missing", replace(SHOWN, aws_hardware=None)),
 )
 
@@ -264,7 +264,7 @@ def expired() -> tuple[str, str]:
 @pytest.mark.parametrize(
     ("handed", "says"),
     [
-        (lambda: (CUSTOMER.sign(csr(OTHER_KEY), NOW), CUSTOMER.pem), "another key than the CSR"),
+        (lambda: (CUSTOMER.sign(csr(OTHER_KEY), NOW), CUSTOMER.pem), "does not match the CSR"),
         (lambda: (STRANGER.sign(REQUEST, NOW), CUSTOMER.pem), "is not issued by"),
         (lambda: ("no PEM", CUSTOMER.pem), "neither a PEM"),
         (long_chain, "has 5 certificates"),
@@ -343,7 +343,7 @@ def test_a_stored_relative_path_is_refused_until_it_is_not_needed(tmp_path: Path
     dying, journal = estate.journal(1, written=True), estate.journal()
     with pytest.raises(Killed):
         list(estate.operations(dying).apply(plan, estate.playbook(dying)))
-    with pytest.raises(Conflict, match=r"which file ca\.key was"):
+    with pytest.raises(Conflict, match=r"ca\.key may not be the same file"):
         list(estate.operations(journal).resume("OP0", estate.playbook(journal), confirmed=True))
     estate.service().sign(estate.cluster(), named)
     estate.run()
@@ -355,7 +355,7 @@ def test_a_planned_submission_does_not_send_a_later_ca(tmp_path: Path) -> None:
     estate.service().sign(estate.cluster(), OURS)
     plan, journal = estate.service().plan_submit(estate.cluster()), estate.journal()
     estate.service().sign(estate.cluster(), named)
-    with pytest.raises(Conflict, match="would get another CA"):
+    with pytest.raises(Conflict, match="with a different CA"):
         list(estate.operations(journal).apply(plan, estate.playbook(journal)))
     assert not estate.plane.claims
 

@@ -164,7 +164,7 @@ def test_a_refused_request_is_not_repeated() -> None:
 
 
 def test_a_hanging_hsm_leaves_time_for_the_others() -> None:
-    frozen = Losing(2, Unreachable("hsm-a", "no answer in time"))
+    frozen = Losing(2, Unreachable("hsm-a", "timed out"))
     assert listed(frozen, seconds=30).replica.name == world.HSMS[2]
     now = world.FakeClock().monotonic()
     assert [until - now for _, until in frozen.opened] == pytest.approx([15, 15, 30])

@@ -149,7 +149,7 @@ def test_an_operation_resumes_only_on_its_token_and_takes_extra_rights_away(worl
         ran = world.run(*resume, context=replace(world.context, tokens=(alpha, changed)))
         assert (ran.code, "beta" in ran.err) == (ExitCode.CONFLICT, True), ran.err
     world.real.replace("beta", world.real["alpha"])
-    assert "beta is another token now" in world.run(*resume).err
+    assert "beta now refers to a different token" in world.run(*resume).err
     world.real.replace("beta", real)
     assert world.run(*resume).code == 0
     assert rights(world, label) == OPEN_PAIR
@@ -174,7 +174,9 @@ def test_a_deletion_is_not_taken_as_done_on_another_token(world):
     world.key("delete doomed --now test --confirm beta --on beta", ExitCode.UNKNOWN)
     (operation,) = world.run("operation", "list", "-o", "name").out.split()
     world.real.replace("beta", world.real["alpha"])
-    assert "beta is another token now" in world.run("operation", "resume", operation, "--confirm", "beta").err
+    assert (
+        "beta now refers to a different token" in world.run("operation", "resume", operation, "--confirm", "beta").err
+    )
 
 
 def test_copies_and_replacements_keep_restrictions_and_are_sensitive(world):

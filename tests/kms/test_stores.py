@@ -192,7 +192,7 @@ def test_what_enabled_keys_need_is_not_taken_away(world):
         assert "alias/invoices" in world.run(f"kms store {line}", 5).err
     assert "orders is connected" in world.run("kms store repair", 5).err
     removal = f"hsm remove {HSMS[0]} {HSMS[1]} --allow-outage x --allow-single-az x"
-    assert "a KMS key store needs these HSMs" in world.run(removal, 5).err
+    assert "a KMS key store depends on these HSMs" in world.run(removal, 5).err
     world.denied.add("DescribeKey")
     assert "cannot check" in world.run("kms store disconnect", 5).err
     world.run("kms store disconnect --allow-outage planned")

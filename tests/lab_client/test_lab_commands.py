@@ -25,11 +25,12 @@ def without_lab() -> World:
 
 def test_up_narrates_on_standard_error_and_answers_with_time_and_memory(tmp_path: Path) -> None:
     world = without_lab()
-    ran = hsmctl(world, "lab", "up", "--hsms", "4", "--seed-keys", "3", "--delay", "0", folder=tmp_path)
+    ran = hsmctl(world, "lab", "up", "--hsms", "4", "--seed-keys", "3", "--delay", "0", "-o", "wide", folder=tmp_path)
 
     assert ran.code == ExitCode.OK
-    assert ran.err.splitlines()[0] == f"lab at {ENDPOINT}"
-    assert "is ACTIVE with 4 HSMs after" in ran.out
+    assert ran.err.splitlines()[0] == f"AWS endpoint of the lab: {ENDPOINT}"
+    assert "is ACTIVE with 4 HSMs" in ran.out
+    assert ran.out.splitlines()[-1] == "next: hsmctl --lab ui, or hsmctl --lab status"
     assert "11.7 / 11.7 / 11.7 MiB (min/median/max)" in ran.out
     assert world.lab.options == LabOptions(hsms=4, seed_keys=3)
     assert [world.lab.equipped] == list(world.plane.held)
@@ -38,7 +39,7 @@ def test_up_narrates_on_standard_error_and_answers_with_time_and_memory(tmp_path
 def test_up_empty_makes_no_cluster() -> None:
     ran = hsmctl(world := without_lab(), "lab", "up", "--empty")
     assert (ran.code, world.lab.equipped) == (ExitCode.OK, "")
-    assert "the lab is ready after 0.0 s, without a cluster" in ran.out
+    assert "The lab is ready (0.0 s), without a cluster" in ran.out
 
 
 def test_up_keeps_the_options_of_an_existing_lab() -> None:
@@ -73,7 +74,7 @@ def test_up_does_not_wait_for_an_hsm_that_a_fault_keeps_inactive(name: str, stat
     fault = world.faults.inject(LabFault(name=name), None)
     ran = hsmctl(world, "lab", "up")
     assert ran.code == ExitCode.CONFLICT
-    assert f"{HSMS[0]} does not become ACTIVE: the fault {name} keeps it {state}" in ran.err
+    assert f"{HSMS[0]} did not become ACTIVE: the fault {name} keeps it {state}" in ran.err
     assert f"hint: hsmctl lab fault clear {fault.fault_id}" in ran.err
 
 

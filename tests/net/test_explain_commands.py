@@ -123,9 +123,7 @@ def test_many_reachable_pairs_take_few_lines_and_keep_their_remarks(tmp_path: Pa
     document["ports"] = [2223, 2224, 2225]
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "--no-color", terminal=True)
     lines = ran.out.splitlines()
-    assert lines[0] == "✓ 96 of 96 pairs reachable"
-    assert "eni-c         tcp/2223-2225 IPv4  " + " ".join(["✓" * 8] * 4) in lines
-    assert "every client reaches all 32: -o wide lists them" in lines
+    assert lines[0] == "✓ The AWS configuration lets eni-c reach 32 HSMs. To test it: hsmctl net probe"
     assert "  MTU_RISK, 96 pairs: the path allows packets of at most 8500 bytes: if ICMP is" in lines
     assert max(map(len, lines)) <= 80
 

@@ -101,7 +101,7 @@ def test_a_probe_that_agrees_with_the_static_verdict_is_reachable(tmp_path: Path
     world, _ = prepared_world("transit")
     document = rows(world, tmp_path)
     assert document["data"]["exit"] == ExitCode.OK
-    assert document["data"]["says"] == "3 of 3 pairs reachable; static analysis and probe agree on 3 of 3"
+    assert document["data"]["says"] == "3 of 3 pairs reachable; 3 of 3 as the configuration predicts"
     row = document["data"]["pairs"][0]
     assert (row["client"], row["answer"], row["p50"], row["p95"]) == ("app1", "open_tls_server", 0.002, 0.003)
 
@@ -119,11 +119,11 @@ def test_static_verdict_and_probe_are_compared_and_contradictions_marked(tmp_pat
     table = net(world, tmp_path, "probe", clients=(APP1,))
     assert table.code == ExitCode.NO
     assert "×  app1    hsm-1  2223  timed out" in table.out
-    assert "?  app1    hsm-3  2223  open TLS server  2.0 ms  3.0 ms  blocked ▲" in table.out
-    assert "▲ contradiction, app1 to hsm-3 tcp/2223: the probe connected: the static analysis is" in table.out
+    assert "?  app1    hsm-3  2223  open, TLS server  2.0 ms  3.0 ms  blocked ▲" in table.out
+    assert "▲ Unexpected: app1 to hsm-3 tcp/2223: connected. The configuration predicts" in table.out
     assert "hsmctl net collect (TGW_AZ_NOT_ATTACHED)" in " ".join(table.out.split())
     monitored = net(world, tmp_path, "probe", "-o", "nagios", clients=(APP1,)).out
-    assert "app1 to hsm-3 tcp/2223 open TLS server TGW_AZ_NOT_ATTACHED" in monitored
+    assert "app1 to hsm-3 tcp/2223 open, TLS server TGW_AZ_NOT_ATTACHED" in monitored
 
 
 def test_results_equal_for_several_ports_are_printed_once(tmp_path: Path) -> None:

@@ -113,7 +113,7 @@ def as_kmsuser(line: str) -> None:
 def test_what_would_break_a_key_store_is_refused(store: Store) -> None:
     allowed = "--allow-outage x --allow-single-az x --allow-unequal x --allow-old-backup x"
     for line, says in (
-        (f"hsm remove {store.hsms()[0]} {allowed}", "a KMS key store needs these HSMs"),
+        (f"hsm remove {store.hsms()[0]} {allowed}", "a KMS key store depends on these HSMs"),
         ("user delete kmsuser", "KMS uses it"),
         ("kms store disconnect", "enabled KMS keys would stop working"),
         ("kms store delete orders", "alias/invoices"),

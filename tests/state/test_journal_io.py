@@ -145,7 +145,7 @@ def test_an_emptied_journal_has_lost_its_records(path: Path) -> None:
 def test_a_newer_format_is_neither_read_nor_written(path: Path) -> None:
     path.parent.mkdir()
     path.write_text('{"v":2,"kind":"of tomorrow"}\n')
-    with pytest.raises(Conflict, match="its format is 2, this hsmctl knows up to 1"):
+    with pytest.raises(Conflict, match="its format is 2, this hsmctl reads up to 1"):
         list(journal(path).records())
     with pytest.raises(Conflict):
         journal(path).append("a", {})

@@ -116,7 +116,7 @@ def test_a_request_of_another_machine_is_waited_for_whatever_the_clocks_say(team
     adding(first, StepStarted).close()
     team.clock.sleep(first.grace_time + 1)
     (resumed,) = resume(run, "b")
-    assert f"it is repeated in {first.grace_time:.0f} s" in resumed.err
+    assert f"retrying in {first.grace_time:.0f} s" in resumed.err
 
 
 def test_a_late_record_of_the_earlier_machine_does_not_change_a_step(machine):

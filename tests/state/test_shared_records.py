@@ -31,7 +31,7 @@ def test_without_the_bucket_reading_goes_on_and_a_hold_is_unknown(team, machine,
     run("a", *HOLD, "sole copy")
     team.bucket.down = True
     listed = run("a", "sync", "hold", "list")
-    assert ("sole copy" in listed.out, listed.err.count("can be out of date")) == (True, 1)
+    assert ("sole copy" in listed.out, listed.err.count("may be out of date")) == (True, 1)
     assert [run("a", *line.split()).code for line in ("sync check", "sync history", "operation list")] == [0, 0, 0]
     assert run("a", "team", "status").code == ExitCode.UNKNOWN
     with pytest.raises(HsmctlError, match="no answer"):

@@ -36,8 +36,8 @@ def status(here: World, *words: str, folder: Path = SCRATCH) -> Ran:
 def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
     ran = status(world())
     assert ran.code == ExitCode.OK
-    assert ran.out.splitlines()[0] == "✓ no problems on 1 cluster"
-    row = ran.out.splitlines()[3]
+    assert ran.out == "✓ No problems in 1 cluster. Skipped users, quorum and trust anchors (add --host).\n"
+    row = status(world(), "-o", "wide").out.splitlines()[3]
     assert all(part in row for part in ("ACTIVE", "3/3 a1 b1 c1", "✓ 5", "✓ 4 h"))
 
 
@@ -47,11 +47,11 @@ def test_the_worst_cluster_is_first_with_reason_and_next_step() -> None:
     here.estate.stores_error = Denied("kms:DescribeCustomKeyStores denied", "no policy", "have it allowed")
     ran = status(here, "--max-age", "1h")
     assert ran.code == ExitCode.NO
-    assert ran.out.splitlines()[0] == "× 2 critical, 1 unknown on 1 cluster"
+    assert ran.out.splitlines()[0] == "× 2 critical problems, 1 unknown result in 1 cluster"
     problems = ran.out.splitlines()[6:9]
-    assert "hsm-bbbbbbbbbbb reports that it is unhealthy" in problems[0]
-    assert "the newest backup is 4 h old, the maximum is 1 h" in problems[1]
-    assert problems[2].startswith("?  kms     –")
+    assert "hsm-bbbbbbbbbbb is unhealthy" in problems[0]
+    assert "the newest backup is 4 h old (maximum 1 h)" in problems[1]
+    assert problems[2].startswith("?  kms ")
     assert "next: have it allowed" in ran.out
 
 
@@ -60,7 +60,7 @@ def test_a_failed_source_only_makes_the_answer_partial() -> None:
     here.estate.keys_error = here.estate.sick_error = Unreachable("cloudwatch:GetMetricData failed", "throttled")
     ran = status(here)
     assert ran.code == ExitCode.PARTIAL
-    assert "unknown on 1 cluster" in ran.out
+    assert "unknown results in 1 cluster" in ran.out
     assert "✓ 4 h" in ran.out
 
 
@@ -68,8 +68,7 @@ def test_monitoring_gets_one_line() -> None:
     ran = status(world(), "-o", "nagios")
     assert (ran.code, ran.out) == (
         0,
-        "LAB STATUS OK - no problems on 1 cluster"
-        " (not asked: users, quorum and trust anchors on client hosts; --host asks)"
+        "LAB STATUS OK - No problems in 1 cluster. Skipped users, quorum and trust anchors (add --host)"
         " | clusters=1 hsms_active=3 hsms=3 critical=0 warning=0 unknown=0\n",
     )
     here = world()
@@ -82,14 +81,14 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     here = world()
     del here.consoles.cluster.users[HSMS[1]]["crypto_user"]
     ran = status(here)
-    assert (ran.code, ran.out.splitlines()[-1].startswith("not asked: users")) == (ExitCode.OK, True)
+    assert (ran.code, "Skipped users" in ran.out) == (ExitCode.OK, True)
     assert hsmctl(here, "sync", "check", "--via", "host").code == ExitCode.NO
     here.clock.sleep(7_200)
     ran = status(here)
-    assert (ran.code, "2 h  User crypto_user is missing on some HSM" in ran.out) == (1, True)
+    assert (ran.code, "2 h  User crypto_user is missing on at least one HSM" in ran.out) == (1, True)
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
-    assert (ran.code, "not asked: values and attributes of keys" in ran.out) == (ExitCode.NO, True)
+    assert (ran.code, "Skipped key values and attributes" in ran.out) == (ExitCode.NO, True)
 
 
 def _metrics(here: World) -> str:
@@ -115,7 +114,7 @@ def test_an_interrupted_operation_is_a_warning(tmp_path: Path) -> None:
 def test_an_unknown_cluster_and_a_silent_aws_are_reported() -> None:
     ran = status(world(), "cluster-nothere0000")
     assert ran.code == ExitCode.UNKNOWN
-    assert "UNKNOWN: eu-central-1: cluster-nothere0000 not found" in ran.out
+    assert "? eu-central-1: cluster-nothere0000 not found" in ran.out
 
 
 @pytest.mark.parametrize("error", [Denied("cloudhsm:DescribeClusters denied"), Unreachable("cloudhsm", "down")])
@@ -134,7 +133,7 @@ def test_an_account_without_clusters_has_no_problems() -> None:
     here = world()
     here.plane.held.clear()
     ran = status(here)
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "✓ no problems on 0 clusters")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, "✓ No clusters found")
 
 
 def test_another_account_than_the_contexts_is_denied() -> None:
@@ -159,4 +158,4 @@ def test_a_client_host_that_hangs_leaves_what_aws_counts() -> None:
     ran = status(here, "--host", "--deadline", "1s")
     released.set()
     assert (ran.code, "4 on hsm-bbbbbbbbbbb" in ran.out) == (ExitCode.NO, True)
-    assert "the client host: no answer before the deadline" in ran.out
+    assert "the client host: timed out" in ran.out

@@ -88,7 +88,7 @@ def test_a_deleted_cluster_has_events() -> None:
 def test_too_many_events_are_reported() -> None:
     world = World()
     world.trail.cut = True
-    assert "the oldest are missing" in collected(world).unread[0].remark
+    assert "the oldest are not shown" in collected(world).unread[0].remark
 
 
 def test_operations_of_hsmctl_are_events(tmp_path: Path) -> None:
@@ -119,11 +119,11 @@ def test_a_plan_warns_about_recent_changes_by_others() -> None:
         event("CreateHsm", CLUSTER, minutes=5, who=OURS),
     ]
     assert connection.use(Timelines).warned(plan).warnings == (
-        f"{ALICE} called DeleteHsm 6 min ago (reported by CloudTrail, up to 15 min late)",
+        f"{ALICE} called DeleteHsm 6 min ago (from CloudTrail, which can lag 15 min)",
     )
     world.trail.error = Denied("cloudtrail:LookupEvents denied")
     (said,) = connection.use(Timelines).warned(plan).warnings
-    assert said == "UNKNOWN whether someone else is changing this cluster: cloudtrail:LookupEvents denied"
+    assert said == "could not check whether someone else is changing this cluster: cloudtrail:LookupEvents denied"
     assert connection.use(Timelines).warned(replace(plan, cluster_id=None)).warnings == ()
 
 

@@ -27,7 +27,7 @@ def test_events_are_listed_oldest_first() -> None:
         "   TIME            SOURCE      WHO    RESOURCE         WHAT",
         "✓  11-23 02:00:01  audit log          hsm-aaaaaaaaaaa  39 × key generated",
         "▲  11-23 02:02:00  cloudtrail  alice  hsm-ccccccccccc  cloudhsm:DeleteHsm",
-        "1 login or session event hidden: --sessions shows them",
+        "1 login or session event hidden (add --sessions)",
     ]
 
 
@@ -58,7 +58,7 @@ def test_if_no_source_is_readable_the_exit_code_says_why() -> None:
 def test_a_cluster_without_events_in_any_source_is_not_found() -> None:
     ran = hsmctl(World(), "timeline", "cluster-typo0000000")
     assert (ran.code, ran.out) == (ExitCode.CONFLICT, "")
-    assert "no source has events of it" in ran.err
+    assert "there are no events for it" in ran.err
 
 
 @pytest.mark.parametrize("text", ["yesterday", "24", "1h30", "2026-13-01", "2027-01-01"])
@@ -70,4 +70,4 @@ def test_an_invalid_time_is_refused_and_a_plain_number_is_seconds(text: str) -> 
 def test_a_plan_shows_who_else_changed_the_cluster() -> None:
     world = busy()
     ran = hsmctl(world, "hsm", "add", "--dry-run")
-    assert "/alice called DeleteHsm 8 min ago (reported by CloudTrail, up to 15 min late)" in ran.out
+    assert "/alice called DeleteHsm 8 min ago (from CloudTrail, which can lag 15 min)" in ran.out

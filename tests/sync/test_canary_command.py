@@ -74,7 +74,7 @@ def test_what_a_killed_run_left_behind_is_cleared_away_and_nothing_else_is(fly: 
     world.journal.append("canary-intended", named)
     ran = fly(world)
 
-    assert f"  destroyed {LABEL}0011223344556677 of an earlier run" in ran.out
+    assert f"  destroyed {LABEL}0011223344556677 left by an earlier run" in ran.out
     assert set(canaries(world)) == {f"{LABEL}of-somebody-else"}
 
 

@@ -60,7 +60,7 @@ def test_a_verdict_keeps_its_words() -> None:
         subject="",
         before=None,
         after="no difference seen",
-        says="no difference seen (0 proved, 1 unproven)",
+        says="No differences found in 1 key on 2 tokens",
     )
 
 

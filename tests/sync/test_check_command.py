@@ -46,13 +46,13 @@ def proved() -> World:
 @pytest.mark.parametrize(
     ("world", "code", "words", "nagios", "line"),
     [
-        (missing(), 1, "× not in sync: 1 key differs", 2, "CRITICAL - not in sync: 1 key differs: db-kek-003 missing"),
-        (attributes(), 1, "~ attributes differ: 1 key differs", 1, "WARNING - attributes differ"),
-        (unreadable(HSMS[0]), 6, "? incomplete: 1 of 3 replicas not readable", 1, "WARNING - incomplete: 1 of 3"),
-        (unreadable(*HSMS), 3, "? unknown: 3 of 3 replicas not readable", 3, "UNKNOWN - unknown: 3 of 3"),
-        (unreadable(*HSMS, error=Denied), 4, "? unknown: 3 of 3", 3, "UNKNOWN - unknown: 3 of 3"),
-        (World(), 0, "✓ no difference seen (0 proved, 5 unproven)", 0, "OK - no difference seen (0 proved, 5"),
-        (proved(), 0, "✓ in sync", 0, "OK - in sync"),
+        (missing(), 1, "× Not in sync: 1 key differs", 2, "CRITICAL - Not in sync: 1 key differs: db-kek-003 missing"),
+        (attributes(), 1, "~ Attributes differ in 1 key", 1, "WARNING - Attributes differ"),
+        (unreadable(HSMS[0]), 6, "? Incomplete: could not read 1 of 3 HSMs", 1, "WARNING - Incomplete"),
+        (unreadable(*HSMS), 3, "? Unknown: could not read 3 of 3 HSMs", 3, "UNKNOWN - Unknown: could not"),
+        (unreadable(*HSMS, error=Denied), 4, "? Unknown: could not", 3, "UNKNOWN - Unknown: could not"),
+        (World(), 0, "✓ No differences found in 5 keys on 3 HSMs\n", 0, "OK - No differences found"),
+        (proved(), 0, "✓ In sync", 0, "OK - In sync"),
     ],
     ids=["missing", "attributes", "incomplete", "unknown", "denied", "unproven", "proved"],
 )
@@ -119,24 +119,24 @@ def test_requiring_proof_or_scope_makes_agreement_partial() -> None:
     half = proved()
     half.tokens.hidden = 3
     told = hsmctl(half, "sync", "check")
-    assert told.out.startswith("✓ visible keys agree")
-    assert told.err == "warning: 3 objects not visible to crypto_user: unproven\n"
+    assert told.out.startswith("✓ No differences found in 5 visible keys")
+    assert told.err == "warning: 3 objects not visible to crypto_user and not checked\n"
     document = hsmctl(half, "sync", "check", "-o", "json").document
-    assert document["warnings"] == ["3 objects not visible to crypto_user: unproven"]
+    assert document["warnings"] == ["3 objects not visible to crypto_user and not checked"]
     assert hsmctl(half, "sync", "check", "--require-scope", "full").code == ExitCode.PARTIAL
     assert hsmctl(missing(), "sync", "check", "--require", "proved").code == ExitCode.NO
 
 
 def test_keys_that_prove_themselves_are_in_sync_and_those_that_do_not_are_named_with_the_reason() -> None:
     world = World()
-    assert hsmctl(world, "sync", "check", "--deep", "--require", "proved").out.startswith("✓ in sync\n")
+    assert hsmctl(world, "sync", "check", "--deep", "--require", "proved").out.startswith("✓ In sync: verified 5 keys")
     assert len(world.tokens.used) == len(world.keys) * len(HSMS)
 
     world.tokens.answers["", "db-kek-001"] = Proof(ProofKind.NONE, reason="it can only unwrap")
     told = hsmctl(world, "sync", "check", "--deep")
     assert told.code == ExitCode.OK
-    assert told.out.startswith("✓ no difference seen (4 proved, 1 unproven)\n")
-    assert "\n  1 unproven: it can only unwrap\n" in told.out
+    assert ": 4 verified cryptographically, 1 compared by metadata\n" in told.out
+    assert "\n  1 not verified: it can only unwrap\n" in told.out
     assert "db-kek-001" not in told.out
     assert (
         "?  db-kek-001  AES-256  secret-key  00000001  it can only unwrap"
@@ -170,17 +170,17 @@ def test_outside_the_lab_keys_are_used_only_by_permission_and_on_demand() -> Non
     assert "[context.onprem]\n  deep_allow = " in denied.err
     asked = hsmctl(world, "sync", "check", "--deep", context=onprem("db-kek-00[01]", "app-*"))
     assert asked.code == ExitCode.USAGE
-    assert "each key named db-kek-00[01], app-* once on every replica; HSMs log each use" in asked.err
+    assert "each key named db-kek-00[01], app-* once on every HSM or token; HSMs log each use" in asked.err
     assert world.tokens.used == []
 
     told = hsmctl(world, "sync", "check", "--deep", "--yes", context=onprem("db-kek-00[01]", "app-*"))
-    assert told.out.startswith("✓ no difference seen (2 proved, 3 unproven)\n")
-    assert "  3 unproven: deep_allow does not name it\n" in told.out
+    assert ": 2 verified cryptographically, 3 compared by metadata\n" in told.out
+    assert "  3 not verified: deep_allow does not name it\n" in told.out
     assert {label for _, label in world.tokens.used} == {b"db-kek-000", b"db-kek-001"}
 
 
 def test_what_a_check_takes_from_others_is_counted_and_bounded() -> None:
-    ran = hsmctl(World(), "sync", "check", "--deep")
+    ran = hsmctl(World(), "sync", "check", "--deep", "-o", "wide")
     data = hsmctl(World(), "sync", "check", "-o", "json").document["data"]
     assert "  3 logins (at most 9), 15 keys used, 2 AWS requests" in ran.out.splitlines()
     assert [data[name] for name in ("reads", "reads_limit", "uses", "aws_requests")] == [3, 9, 0, 2]
@@ -190,7 +190,7 @@ def test_keys_that_there_is_no_time_for_are_not_used() -> None:
     world = World(keys=seed_keys(60))
     told = hsmctl(world, "sync", "check", "--deep", "--yes", "--deadline", "2s", context=onprem("db-*"))
     assert told.code == ExitCode.UNKNOWN
-    assert "no time to use 60 keys: at 20 keys per second it takes 3 s" in told.out
+    assert "not enough time to use 60 keys: at 20 keys per second it takes 3 s" in told.out
     assert world.tokens.used == []
 
 
@@ -199,7 +199,7 @@ def test_tokens_of_a_context_without_an_account_need_no_aws() -> None:
     world.aws.error = Denied("sts", "would be asked")
     tokens = tuple(TokenEntry(name=name, module="/usr/lib/p11.so", password=Source(SourceKind.PROMPT)) for name in HSMS)
     ran = hsmctl(world, "sync", "check", "-o", "nagios", context=Context(name="onprem", tokens=tokens))
-    assert ran.out.startswith("SYNC OK - no difference seen")
+    assert ran.out.startswith("SYNC OK - No differences found")
 
 
 def test_a_context_without_tokens_cannot_be_compared_and_says_why() -> None:
@@ -216,7 +216,7 @@ def test_a_deadline_is_a_time(deadline: str) -> None:
 def test_too_few_copies_fail_the_check_though_nothing_differs() -> None:
     told = hsmctl(World(), "sync", "check", "--min-copies", "4")
     assert told.code == ExitCode.NO
-    assert told.out.startswith("✓ no difference seen (0 proved, 5 unproven); 5 keys on fewer than 4 replicas\n")
+    assert told.out.startswith("× 5 keys with fewer than 4 copies. No differences found in 5 keys")
     assert "▲  db-kek-000  secret-key       3" in told.out
     assert hsmctl(World(), "sync", "check", "--min-copies", "3").code == ExitCode.OK
     assert hsmctl(World(), "sync", "check", "--min-copies", "4", "-o", "nagios").code == 2
@@ -230,8 +230,8 @@ def test_a_key_that_is_gone_everywhere_is_found_by_the_baseline(tmp_path: Path) 
 
     told = hsmctl(World(keys=seed_keys(4)), "sync", "check", "--baseline", file)
     assert told.code == ExitCode.NO
-    assert told.out.startswith("✓ no difference seen (0 proved, 4 unproven); since the baseline 1 gone, 0 changed\n")
-    assert "× db-kek-004 (secret-key) is gone" in told.out
+    assert told.out.startswith("× 1 missing and 0 changed since the baseline. No differences found in 4 keys")
+    assert "× db-kek-004 (secret-key) is missing" in told.out
     document = hsmctl(World(keys=seed_keys(6)), "sync", "check", "--baseline", file, "-o", "json").document
     assert document["data"]["baseline"]["new"] == 1
     assert hsmctl(World(keys=seed_keys(4)), "sync", "check", "--baseline", file, "-o", "nagios").code == 2
@@ -268,4 +268,4 @@ def test_aws_that_never_answers_is_given_up_at_the_deadline() -> None:
     ran = hsmctl(world, "sync", "check", "--deadline", "200ms")
     forever.set()
     assert ran.code == ExitCode.UNKNOWN
-    assert "AWS: no answer before the deadline" in ran.err
+    assert "AWS: timed out" in ran.err

@@ -86,7 +86,7 @@ def test_drift_of_users_and_keys_has_its_repair_and_its_grade() -> None:
     assert f"hsmctl user repair app_user --cluster {CLUSTER}" in ran.out
     nagios = check(made, "-o", "nagios")
     assert nagios.code == 2
-    assert "User app_user is missing on some HSM" in nagios.out
+    assert "User app_user is missing on at least one HSM" in nagios.out
 
 
 def test_a_locked_user_is_not_logged_in_and_its_keys_are_not_seen() -> None:
@@ -115,7 +115,7 @@ def test_a_client_host_that_hangs_leaves_the_counts_too() -> None:
     ran = check(made, "--deadline", "1s")
     released.set()
     assert (ran.code, HSMS[1] in ran.out) == (ExitCode.NO, True)
-    assert "no answer before the deadline" in ran.out
+    assert "timed out" in ran.out
 
 
 def test_a_cloudwatch_that_hangs_leaves_what_the_client_host_reports() -> None:
@@ -125,7 +125,7 @@ def test_a_cloudwatch_that_hangs_leaves_what_the_client_host_reports() -> None:
     ran = check(made, "--via", "host", "--deadline", "1s")
     released.set()
     assert (ran.code, "User crypto_user" in " ".join(ran.out.split())) == (ExitCode.NO, True)
-    assert "CloudWatch: no answer before the deadline" in ran.out
+    assert "CloudWatch: timed out" in ran.out
 
 
 def test_without_any_answer_in_time_nothing_is_judged() -> None:
@@ -184,7 +184,7 @@ def test_an_hsm_that_aws_calls_unhealthy_is_named_and_no_client_is_blamed() -> N
     made.estate.sick.add(HSMS[1])
     made.consoles.cluster.connected = {HSMS[0], HSMS[2]}
     ran = check(made)
-    assert (ran.code, "AWS reports it as unhealthy" in ran.out) == (ExitCode.PARTIAL, True)
+    assert (ran.code, "Unhealthy, so its keys were not checked" in ran.out) == (ExitCode.PARTIAL, True)
     assert [row["name"] for row in check(made, "-o", "json").document["data"]["findings"]] == [HSMS[1]]
     assert "repair" not in ran.out
 
@@ -210,7 +210,7 @@ def test_a_check_is_recorded_and_leaves_the_ages_of_keys_alone() -> None:
     made = world()
     del made.consoles.cluster.users[HSMS[1]]["crypto_user"]
     check(made)
-    assert "User crypto_user is missing on some HSM" in made.history.written[0].says
+    assert "User crypto_user is missing on at least one HSM" in made.history.written[0].says
     assert "not in sync" in hsmctl(made, "sync", "history", context=PROD).out
     hsmctl(made, "sync", "check", "--via", "lab-node")
     assert made.history.appeared(CLUSTER) == {}
@@ -271,7 +271,7 @@ def test_a_repair_clears_its_problem(tmp_path: Path) -> None:
     users = made.consoles.cluster.users[HSMS[0]]
     users["crypto_user"] = replace(users["crypto_user"], failures=5)
     check(made)
-    assert problems(made) == ["User crypto_user is locked on some HSM"]
+    assert problems(made) == ["User crypto_user is locked on at least one HSM"]
     assert hsmctl(made, "user", "unlock", "crypto_user", folder=tmp_path).code == ExitCode.OK
     assert problems(made) == []
 

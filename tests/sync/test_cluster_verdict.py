@@ -59,7 +59,7 @@ def test_a_healthy_cluster_is_no_difference_seen_and_never_in_sync() -> None:
         (
             {"keys": (replace(KEY, differing=("check-value", "sign")),)},
             "not in sync",
-            "different key value on some HSM (check-value)",
+            "different key value on at least one HSM (check-value)",
         ),
         ({"keys": (replace(KEY, coverage="session"),)}, "no difference seen", ""),
         (
@@ -108,7 +108,7 @@ def test_counts_hint_at_once_and_accuse_only_when_they_last() -> None:
 
 def test_the_scope_says_what_was_not_seen() -> None:
     report = judge(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 5310, "hsm-2": 5310}}))
-    assert "the HSMs report 5,310 token keys; 5,309 not visible: unproven" in report.scope
+    assert "the HSMs report 5,310 token keys; 5,309 were only counted" in report.scope
     assert not report.full_scope
     assert "keys not read" in judge(replace(HEALTHY, keys=None)).scope
 

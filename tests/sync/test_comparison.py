@@ -23,7 +23,7 @@ def test_a_missing_key_is_named_with_its_hsm() -> None:
     assert report.exit_code is ExitCode.NO
     assert [str(row.identity) for row in report.differences] == ["db-kek"]
     assert report.differences[0].cells == (Cell.REPORTED, Cell.MISSING, Cell.REPORTED)
-    assert report.words == "not in sync: 1 key differs"
+    assert report.words == "Not in sync: 1 key differs"
 
 
 def test_other_material_under_the_same_identity_is_different() -> None:
@@ -124,13 +124,13 @@ def test_keys_of_a_session_are_counted_and_not_compared() -> None:
 def test_objects_out_of_sight_whose_numbers_differ_leave_the_check_incomplete() -> None:
     report = compare([reading("a", key(), total=5), reading("b", key(), total=4)])
     assert report.verdict is SyncVerdict.INCOMPLETE
-    assert report.words == "incomplete: visible keys agree, but the numbers of hidden objects differ"
+    assert report.words == "Incomplete: the visible keys match, but the numbers of hidden objects differ"
 
 
 def test_an_hsm_that_is_not_ready_is_said_to_be_so() -> None:
     joining = Reading(Replica(name="c", absent="it is being created"), Failed(Unreachable("c", "joining")))
     report = compare([reading("a", key()), reading("b", key()), joining])
-    assert report.words == "incomplete: 1 of 3 replicas not ready"
+    assert report.words == "Incomplete: 1 of 3 tokens not ready"
 
 
 def test_fingerprints_of_different_kinds_are_unproven_and_never_different() -> None:
@@ -154,7 +154,7 @@ def test_an_unreadable_replica_is_never_counted_as_agreeing() -> None:
     assert report.verdict is SyncVerdict.INCOMPLETE
     assert report.exit_code is ExitCode.PARTIAL
     assert report.rows[0].cells[1] is Cell.UNREADABLE
-    assert report.words == "incomplete: 1 of 3 replicas not readable"
+    assert report.words == "Incomplete: could not read 1 of 3 tokens"
 
 
 def test_a_difference_beats_an_unreadable_replica() -> None:
@@ -170,16 +170,16 @@ def test_nothing_readable_is_unknown_and_denied_only_if_all_refused() -> None:
 def test_in_sync_is_said_only_when_all_is_proved_in_full_scope() -> None:
     proved = key(proof=answer())
     assert compare([reading("a", proved), reading("b", proved)]).verdict is SyncVerdict.IN_SYNC
-    assert compare([reading("a", key()), reading("b", key())]).words == "no difference seen (0 proved, 1 unproven)"
+    assert compare([reading("a", key()), reading("b", key())]).words == "No differences found in 1 key on 2 tokens"
     half = compare([reading("a", proved, total=2), reading("b", proved, total=2)])
-    assert half.words == "visible keys agree (1 proved, 0 unproven)"
+    assert half.words == "No differences found in 1 visible key on 2 tokens"
     assert (half.scope.visible, half.scope.total, half.scope.full) == (1, 2, False)
 
 
 def test_one_replica_alone_is_never_in_sync() -> None:
     report = compare([reading("a", key(proof=answer()))])
     assert report.verdict is SyncVerdict.NO_DIFFERENCE_SEEN
-    assert report.words == "nothing to compare: one replica only (keys seen: 1)"
+    assert report.words == "Nothing to compare: only a was read (1 key)"
 
 
 def test_replicas_without_any_key_are_not_called_in_sync() -> None:
@@ -214,7 +214,7 @@ def test_answers_of_different_mechanisms_are_not_compared() -> None:
     readings = [reading("a", key(proof=answer())), reading("b", key(proof=answer(b"else", "sign")))]
 
     assert cells(*readings) == ["reported", "reported"]
-    assert compare(readings).reasons == {"the replicas used it in different ways": 1}
+    assert compare(readings).reasons == {"the HSMs or tokens used different mechanisms": 1}
 
 
 def test_the_reasons_of_keys_that_agree_are_counted_most_first() -> None:

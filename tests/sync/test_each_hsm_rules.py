@@ -41,7 +41,7 @@ def listing(serials: str, key: ReportedKey | None) -> Listing:
         (replace(KEY, coverage="unknown"), BRIEF, None, "coverage unknown"),
         (None, BRIEF, None, "not in the listing of the cluster"),
         (SPLIT, KEY, KEY, "do not show where"),
-        (KEY, BRIEF, replace(BRIEF, label="other"), "another label"),
+        (KEY, BRIEF, replace(BRIEF, label="other"), "a different label"),
     ],
 )
 def test_keys_must_agree(whole: ReportedKey, first: ReportedKey, second: ReportedKey, why: str) -> None:

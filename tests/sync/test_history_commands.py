@@ -34,7 +34,7 @@ def test_checks_are_listed_and_summed_up() -> None:
         ["no", "difference", "seen"],
     ]
     told = hsmctl(world, "sync", "report", CLUSTER).out
-    assert f"✓ {CLUSTER}: OK in 2 of 3 checks since" in told
+    assert f"✓ {CLUSTER}: 2 of 3 checks passed since" in told
     assert "1 earlier problem: median 2 min, longest 2 min" in told
     assert f"{HSMS[1]}  ▁█▁" in told
     assert hsmctl(world, "sync", "report", "cluster-other").code == ExitCode.CONFLICT
@@ -61,7 +61,7 @@ def test_a_key_that_was_seen_to_appear_is_healing_within_the_grace_and_missing_a
     world.clock.sleep(60)
     report(world, GRACE)
     young = report(world, GRACE)
-    assert (young.verdict, young.words) == (SyncVerdict.INCOMPLETE, "incomplete: 1 key healing")
+    assert (young.verdict, young.words) == (SyncVerdict.INCOMPLETE, "Incomplete: 1 key still being copied")
 
     world.clock.sleep(GRACE.total_seconds())
     assert report(world, GRACE).verdict is SyncVerdict.NOT_IN_SYNC

@@ -71,7 +71,7 @@ LOGGED = {"a": log((GENERATE, 300)), "b": log((INSERT, 300)), "c": []}
         (replace(ONE_FEWER, listed_at=EARLIER), "is missing on b"),
         (replace(ONE_FEWER, listed_at=EARLIER, users=(OPS, OTHER)), "is missing, probably on b"),
         (replace(ONE_FEWER, listed_at=EARLIER, users=(OPS, OTHER), other_users=("other",)), "is missing on b"),
-        (evidence([9, 8, 9], minutes=3), "is missing, probably on b; it may still be being copied"),
+        (evidence([9, 8, 9], minutes=3), "is missing, probably on b; AWS may still be copying it"),
         (evidence([9, 8, 8]), "is missing, probably on b, c"),
         (evidence([9, 7, 9], missing=2), "is missing, probably on b"),
         (evidence([9, 8, 8], missing=2), "is not on every HSM (candidates: b, c)"),

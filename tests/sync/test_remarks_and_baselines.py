@@ -65,7 +65,7 @@ def test_only_a_key_whose_appearance_was_seen_is_healing_and_only_for_a_while() 
     (row,) = report.rows
 
     young = with_new_keys(report, {row.identity: NOW - timedelta(minutes=14)}, NOW, GRACE)
-    assert (young.verdict, young.words) == (SyncVerdict.INCOMPLETE, "incomplete: 1 key healing")
+    assert (young.verdict, young.words) == (SyncVerdict.INCOMPLETE, "Incomplete: 1 key still being copied")
     assert young.rows[0].cells == (Cell.REPORTED, Cell.HEALING)
     assert with_new_keys(report, {row.identity: NOW - GRACE}, NOW, GRACE) == report
     assert with_new_keys(report, {}, NOW, GRACE) == report

@@ -38,7 +38,7 @@ def test_an_attribute_is_set_everywhere_once_the_cluster_is_held(tmp_path: Path)
     made = world(replace(KEY, shared={}))
     ran = repair(made, tmp_path, "kek", "--set", "wrap=true", "-o", "json")
     assert ran.code == ExitCode.OK
-    assert ran.err.index(f"1 hold {CLUSTER}") < ran.err.index(f"2 set wrap of kek ({REFERENCE}) to true")
+    assert ran.err.index(f"1 put {CLUSTER} on hold") < ran.err.index(f"2 set wrap of kek ({REFERENCE}) to true")
     (key,) = made.consoles.cluster.keys
     assert (key.attributes["wrap"], key.differing) == (True, ())
     assert "HSMs disagree about a key" in hsmctl(made, "sync", "hold", "list", folder=tmp_path).out
@@ -60,11 +60,16 @@ def test_what_is_mended_halfway_is_said(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("key", "words", "code", "says"),
     [
-        (replace(KEY, coverage="inconsistent"), ("--set", "wrap=true"), ExitCode.CONFLICT, "material is not mended"),
+        (
+            replace(KEY, coverage="inconsistent"),
+            ("--set", "wrap=true"),
+            ExitCode.CONFLICT,
+            "does not repair key material",
+        ),
         (replace(KEY, manage_quorum=2), ("--set", "wrap=true"), ExitCode.CONFLICT, "needs 2 approvals"),
         (KEY, ("--set", "sign=true"), ExitCode.CONFLICT, "the HSMs agree: true"),
-        (KEY, ("--set", "extractable=true"), ExitCode.USAGE, "that is not mended"),
-        (KEY, ("--set", "check-value=0x00"), ExitCode.USAGE, "that is not mended"),
+        (KEY, ("--set", "extractable=true"), ExitCode.USAGE, "this attribute cannot be repaired"),
+        (KEY, ("--set", "check-value=0x00"), ExitCode.USAGE, "this attribute cannot be repaired"),
         (KEY, ("--share", "other"), ExitCode.CONFLICT, "not with them"),
         (KEY, (), ExitCode.USAGE, "exactly one repair is needed"),
     ],

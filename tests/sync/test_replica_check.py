@@ -98,7 +98,7 @@ def test_a_replica_that_changes_with_every_reading_is_changing_and_is_left_alone
     report, opened = check({HSMS[1]: [keys[1:], [keys[0], *keys[2:]], [*keys[:2], *keys[3:]]]})
 
     assert report.verdict is SyncVerdict.INCOMPLETE
-    assert report.words == "incomplete: 1 key changing"
+    assert report.words == "Incomplete: 1 key changing"
     assert not report.differences
     assert max(map(opened.count, HSMS)) == MAX_READS
 
@@ -106,7 +106,7 @@ def test_a_replica_that_changes_with_every_reading_is_changing_and_is_left_alone
 def test_a_replica_that_dies_before_it_is_read_again_is_unreadable_and_misses_nothing() -> None:
     report, _ = check({HSMS[1]: [seed_keys()[1:], Unreachable(HSMS[1], "it is gone")]})
 
-    assert report.words == "incomplete: 1 of 3 replicas not readable"
+    assert report.words == "Incomplete: could not read 1 of 3 HSMs"
     assert not report.differences
 
 

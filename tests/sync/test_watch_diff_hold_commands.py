@@ -67,7 +67,7 @@ def test_a_check_that_fails_is_told_once_and_tried_again() -> None:
 
 def test_a_watch_can_be_read_by_people() -> None:
     ran = hsmctl(World(), "sync", "watch", "--count", "1", "-o", "table")
-    assert "no difference seen (0 proved, 5 unproven)" in ran.out.splitlines()[1]
+    assert "No differences found in 5 keys on 3 HSMs" in ran.out.splitlines()[1]
 
 
 def test_a_diff_names_the_side_and_says_how_they_are_alike() -> None:
@@ -88,7 +88,7 @@ def test_a_side_that_cannot_be_read_is_no_difference() -> None:
     world = World()
     world.tokens.errors[HSMS[1]] = Unreachable(HSMS[1], "no answer")
     ran = hsmctl(world, "sync", "diff", HSMS[0], HSMS[1])
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.PARTIAL, "? incomplete: 1 of 2 replicas not readable")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.PARTIAL, "? Incomplete: could not read 1 of 2 HSMs")
 
 
 def test_clusters_are_compared_in_what_they_are_too() -> None:
@@ -114,7 +114,10 @@ def test_a_hold_is_set_listed_and_released_with_reasons_and_journaled(tmp_path: 
     hold = ("sync", "hold")
     assert hsmctl(world, *hold, "list", folder=tmp_path).err == "no cluster is on hold\n"
     put = hsmctl(world, *hold, "set", CLUSTER, "--reason", "sole copy", folder=tmp_path)
-    assert put.out == f"▲ {CLUSTER} is on hold: hsmctl removes nothing from it\n"
+    assert put.out.splitlines() == [
+        f"▲ {CLUSTER} is on hold. Deletions are blocked until you release the hold:",
+        f"  hsmctl sync hold release {CLUSTER} --reason TEXT",
+    ]
     assert "sole copy" in hsmctl(world, *hold, "list", folder=tmp_path).out
 
     again = hsmctl(world, *hold, "set", CLUSTER, "--reason", "other", folder=tmp_path)

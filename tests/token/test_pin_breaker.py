@@ -161,7 +161,7 @@ def test_the_files_are_private_and_do_not_contain_the_pin(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize(
     ("content", "why"),
-    [('{"v": 2}', "its format is 2, this hsmctl knows up to 1"), ("{", "damaged"), ("[]", "damaged")],
+    [('{"v": 2}', "its format is 2, this hsmctl reads up to 1"), ("{", "damaged"), ("[]", "damaged")],
 )
 def test_an_unreadable_file_blocks_every_login(tmp_path: Path, content: str, why: str) -> None:
     (tmp_path / "breaker.json").write_text(content)

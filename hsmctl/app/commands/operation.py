@@ -13,8 +13,8 @@ from hsmctl.app.plans import leaves_behind, playbook_of
 from hsmctl.base.marks import OPERATIONS, STEPS, Mark
 from hsmctl.base.text_format import age, clipped, instant
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
-from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, run_with_progress
-from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, change_document, plan_document, step_document
+from hsmctl.cli.change import ChangeOptions, begin, changes, completed, confirm, run_with_progress
+from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, step_document
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
@@ -110,7 +110,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     if found.destructive:
         confirm(found.plan.title, found.confirmation, options.confirm)
     finished = run_with_progress(session, connection.operations.resume(found.operation_id, playbook, confirmed=True))
-    return session.show(CHANGE, change_document(finished, found.plan), region=found.plan.region)
+    return session.show(CHANGE, completed(session, finished, found.plan), region=found.plan.region)
 
 
 @verb("abandon", 'hsmctl operation abandon 01KAT3 --reason "done by hand"', limit=LONG)
@@ -243,7 +243,7 @@ LIST: View[tuple[OperationRow, ...]] = View(
     lines=_list_lines,
     names=lambda rows: [row.operation_id for row in rows],
     items=lambda rows: rows,
-    nothing="no operations are open",
+    nothing="no open operations",
 )
 SHOW: View[OperationShown] = View(
     schema="operation.show@1",

@@ -138,7 +138,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
     # Plans in old journals do not have these fields.
     later = {name: record[name] for name in ("noun", "subject", "cost", "confirmed_by") if name in record}
     if not all(isinstance(text, str) for text in {**kept, **later, "cluster_id": kept["cluster_id"] or ""}.values()):
-        raise ValueError("a field of the plan is no text")
+        raise ValueError("a field of the plan is not a string")
     return Plan(
         **kept,
         **later,

@@ -37,7 +37,7 @@ def absolute(path: str | os.PathLike[str]) -> str:
     try:
         return text and os.fspath(Path(text).absolute())
     except FileNotFoundError as error:
-        raise UsageError(text, "the current folder does not exist any more", "give an absolute path") from error
+        raise UsageError(text, "the current folder no longer exists", "give an absolute path") from error
 
 
 def is_lasting(path: str) -> bool:

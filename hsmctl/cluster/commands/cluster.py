@@ -148,7 +148,7 @@ def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
         Column(title="REGION", cell=lambda row: row.region, wide=one_region),
         Column(title="STATE", cell=lambda row: row.state.upper()),
         Column(title="HSMS", cell=lambda row: f"{row.hsms_active}/{row.hsms_total}", right=True),
-        Column(title="ZONES", cell=lambda row: _zones(row.zones)),
+        Column(title="AZS", cell=lambda row: _zones(row.zones)),
         Column(title="TYPE", cell=lambda row: row.hsm_type),
         Column(title="MODE", cell=lambda row: row.mode),
         Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),

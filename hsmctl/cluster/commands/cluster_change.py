@@ -236,5 +236,5 @@ def parse_tags(words: tuple[str, ...]) -> dict[str, str]:
     pairs = [word.partition("=") for word in words]
     for (name, sign, _), word in zip(pairs, words, strict=True):
         if not name or not sign:
-            raise UsageError(f"tag {word}", "a tag is written NAME=VALUE", "Name=orders")
+            raise UsageError(f"tag {word}", "expected NAME=VALUE", "Name=orders")
     return {name: value for name, _, value in pairs}

@@ -59,7 +59,7 @@ def add_hsms(
     To reach a total number of HSMs use `cluster scale`.
     """
     if zones and count:
-        raise UsageError("hsm add", "--zone and --count exclude each other", "use one of them")
+        raise UsageError("hsm add", "--zone and --count cannot be used together", "use one of them")
 
     def plan() -> Plan:
         found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)

@@ -56,7 +56,7 @@ HSM_COLUMNS: tuple[Column[HsmRow], ...] = (
     Column(title="", cell=lambda row: _MARKS.get(row.state, Mark.PENDING).glyph),
     Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
     Column(title="STATE", cell=lambda row: row.state.upper()),
-    Column(title="ZONE", cell=lambda row: row.zone),
+    Column(title="AZ", cell=lambda row: row.zone),
     Column(title="ADDRESS", cell=lambda row: row.address or row.address6 or "–"),
     Column(title="ENI", cell=lambda row: row.eni_id or "–", shrinks=True),
     Column(title="CLUSTER", cell=lambda row: row.cluster_id, wide=True),

@@ -54,7 +54,9 @@ def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
     """Decrypt the key of a CA's certificate; raises the errors of `sign_csr`."""
     opened = _opened(key, passphrase)
     if opened.public_key() != x509.load_pem_x509_certificate(authority).public_key():
-        raise Conflict("the CA's files do not match", "the key is not that of the certificate", "restore both files")
+        raise Conflict(
+            "the CA's files do not match", "the private key does not match the certificate", "restore both files"
+        )
     return opened
 
 

@@ -112,7 +112,7 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> str:
         raise _unverified("the certificate signing request is not signed by its own key")
     key = request.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     if key != owner.certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo):
-        raise _unverified(f"the key of the certificate signing request is not that of the {owner.name}")
+        raise _unverified(f"the key of the certificate signing request does not match the {owner.name}")
     return f"the certificate signing request is for the key of the {owner.name} and signed by it"
 
 
@@ -140,7 +140,7 @@ def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[str]:
     _check_start(issuer, moment)
     end = issuer.certificate.not_valid_after_utc
     if moment > end:
-        return [f"warning: the {issuer.name} expired on {end:%Y-%m-%d}; what it signed before is still verified"]
+        return [f"warning: the {issuer.name} expired on {end:%Y-%m-%d}; its earlier signatures are accepted"]
     if moment > end - EXPIRES_SOON:
         return [f"warning: the {issuer.name} expires on {end:%Y-%m-%d}; new hardware needs its successor"]
     return []

@@ -68,7 +68,7 @@ class CertificateChecker:
 
         loaded = _loaded(certificate)
         if not isinstance(loaded, x509.Certificate):
-            raise _refused("it is a CSR and no certificate")
+            raise _refused("it is a CSR, not a certificate")
         return CertificateSummary(
             subject=loaded.subject.rfc4514_string(),
             issuer=loaded.issuer.rfc4514_string(),
@@ -94,7 +94,7 @@ class CertificateChecker:
         if not isinstance(request, x509.CertificateSigningRequest) or not isinstance(certificate, x509.Certificate):
             raise _refused("a CSR and a certificate are needed, and one of the files holds something else")
         if _key(request) != _key(certificate):
-            raise _refused("the signed certificate has another key than the CSR")
+            raise _refused("the key of the signed certificate does not match the CSR")
         chain = _chain(anchor)
         _check_chain((certificate, *chain), moment)
         for authority in chain:

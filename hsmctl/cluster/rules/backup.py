@@ -131,7 +131,7 @@ def check_accounts(accounts: Sequence[str]) -> None:
     """
     for account in accounts:
         if not _ACCOUNT.fullmatch(account):
-            raise UsageError(f"account {account}", "an account id has 12 digits", "--with 111122223333")
+            raise UsageError(f"account {account}", "an account ID has 12 digits", "--with 111122223333")
 
 
 def sharing_policy(arn: str, accounts: Sequence[str]) -> str:

@@ -47,15 +47,13 @@ def check_options(hsm_type: str, mode: str, subnets: Sequence[str], days: int | 
         UsageError: the HSM type cannot be created, the mode or retention is invalid, or the number of subnets is.
     """
     if hsm_type == "hsm1.medium":
-        raise UsageError(hsm_type, "AWS has not created clusters of this type since April 2025", f"--type {HSM_TYPE}")
+        raise UsageError(hsm_type, "AWS stopped creating clusters of this type in April 2025", f"--type {HSM_TYPE}")
     if mode not in MODES:
-        raise UsageError(f"mode {mode}", f"the mode is {' or '.join(MODES)}", "--mode FIPS")
+        raise UsageError(f"mode {mode}", f"the mode must be {' or '.join(MODES)}", "--mode FIPS")
     if not 1 <= len(subnets) <= MOST_SUBNETS:
-        raise UsageError(
-            f"{len(subnets)} subnets", f"a cluster needs 1 to {MOST_SUBNETS}", "--subnet, one for each zone"
-        )
+        raise UsageError(f"{len(subnets)} subnets", f"a cluster needs 1 to {MOST_SUBNETS}", "give one --subnet per AZ")
     if days is not None and days not in RETENTION_DAYS:
-        raise UsageError(f"{days} days", "the backup retention is 7 to 379 days", "--retention 90")
+        raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
 
 
 def subnet_checks(
@@ -79,10 +77,10 @@ def subnet_checks(
             "use subnets of one VPC",
         ),
         (
-            "each subnet is in another zone",
-            "several subnets are in one zone",
+            "each subnet is in a different AZ",
+            "several subnets are in the same AZ",
             [zone for zone, count in zones.items() if count > 1],
-            "use one subnet for each zone",
+            "use one subnet per AZ",
         ),
         (
             "each subnet has a free address",
@@ -106,7 +104,7 @@ def quota_check(clusters: int, quota: Quota) -> Precondition:
     whose = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
     return Precondition(
         what="the account's quota allows one more cluster",
-        problem="the account's cluster quota is used up",
+        problem="the account's cluster quota is reached",
         holds=quota.documented or clusters < quota.value,
         why=f"{clusters} of {quota.value} clusters ({whose})",
         fix="request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
@@ -117,10 +115,10 @@ def zones_check(subnets: Sequence[ClusterSubnet]) -> Precondition:
     """The subnets are in two zones: subnets cannot be added to a cluster later."""
     zones = sorted({subnet.zone for subnet in subnets})
     return Precondition(
-        what="the cluster can have HSMs in two zones",
-        problem="the cluster could have HSMs in one zone only",
+        what="the subnets span at least 2 AZs",
+        problem="the subnets cover only one AZ",
         holds=len(zones) >= 2,
         why=", ".join(zones),
-        fix="add a --subnet in another zone (impossible later), or --allow-single-az REASON",
+        fix="add a --subnet in another AZ (subnets cannot be added later), or --allow-single-az REASON",
         waiver="--allow-single-az",
     )

@@ -164,7 +164,7 @@ def wait_backup_step(cluster: Cluster) -> Step:
     """Wait for the backup that CloudHSM takes when an HSM is deleted, and record its id."""
     return Step(
         action=ClusterAction.WAIT_BACKUP,
-        says="wait until the new backup is READY, and record its id",
+        says="wait until the new backup is READY, and record its ID",
         effect=Effect.WAIT,
         inputs={"cluster": cluster.cluster_id},
         permissions=("cloudhsm:DescribeBackups",),

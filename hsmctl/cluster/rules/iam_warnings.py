@@ -19,10 +19,10 @@ def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:
             f"this role may give any cluster the tag {DRILL_TAG} and then delete it; "
             "to protect a cluster, deny the role cloudhsm:DeleteCluster on its ARN"
         )
-        yield "this role may delete any HSM, any backup and any security group, whatever --in, --only and --tag say"
+        yield "this role may delete any HSM, any backup and any security group, regardless of --in, --only and --tag"
     if limited and role in (PolicyRole.SCALER, PolicyRole.PROVISIONER, PolicyRole.BREAK_GLASS):
         yield "this role may delete any HSM of the account: --only and --in do not limit DeleteHsm"
     if one_cluster and role in (PolicyRole.BACKUP, PolicyRole.BREAK_GLASS):
         yield "--only does not limit which backups this role may delete"
     if limited and role in (PolicyRole.KMS, PolicyRole.BREAK_GLASS):
-        yield "this role's rights in KMS cover every key store and imported key, whatever --only and --in say"
+        yield "this role's KMS permissions cover every key store and imported key, regardless of --only and --in"

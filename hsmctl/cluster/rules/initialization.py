@@ -83,7 +83,9 @@ def initialization_status(cluster: Cluster, initialization: Initialization, csr_
 def _with_csr(name: str, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
     if initialization.signed_csr_sha256:
         if initialization.signed_csr_sha256 != csr_sha256:
-            critical = "the CSR has changed since it was signed: the first HSM was replaced, or the CSR was manipulated"
+            critical = (
+                "the CSR has changed since it was signed: the first HSM was replaced, or the CSR was tampered with"
+            )
             return InitializationStatus(
                 InitializationStep.CHANGED,
                 f"find out which (CloudTrail), then hsmctl cluster init csr {name} --restart",
@@ -108,7 +110,7 @@ def check_unchanged(cluster_id: str, remembered: str, now: str, what: str) -> No
     if remembered and remembered != now:
         raise Conflict(
             f"the CSR of {cluster_id} has changed since it was {what}",
-            f"it was {remembered[:16]}… and is {now[:16]}…: the first HSM was replaced, or the CSR was manipulated",
+            f"it was {remembered[:16]}… and is {now[:16]}…: the first HSM was replaced, or the CSR was tampered with",
             f"find out which (CloudTrail), then hsmctl cluster init csr {cluster_id} --restart",
         )
 
@@ -140,7 +142,9 @@ def check_same_ca(initialization: Initialization, planned_sha256: str | None) ->
             initialization.cluster_id,
             f"since this operation was planned, {initialization.signed_by} has signed its CSR",
         )
-        raise OperationFailed(f"{name} would get another CA", why, f"to accept it: hsmctl cluster init submit {name}")
+        raise OperationFailed(
+            f"{name} would be initialized with a different CA", why, f"to accept it: hsmctl cluster init submit {name}"
+        )
 
 
 def expiry_warnings(end: datetime, now: datetime) -> tuple[str, ...]:

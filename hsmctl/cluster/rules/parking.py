@@ -57,7 +57,7 @@ def address_advice(cluster: Cluster, client: ClientState) -> str:
     if None in configurations:
         return f"not checked, a configuration cannot be read: hsmctl client check {host}"
     if any(addresses - present for addresses in named):
-        return f"has a valid address, and some that no HSM has: {configure}"
+        return f"has one valid address, but also stale ones: {configure}"
     return "its addresses are valid" if named else ""
 
 

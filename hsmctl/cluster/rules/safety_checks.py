@@ -16,6 +16,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.base.settings_hints import SET_CUSTOMER_CA
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.storage import Hold
@@ -90,7 +91,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     if isinstance(hold, Failed):
         return unreadable(base, hold)
     if hold.value is None:
-        return replace(base, holds=True, why="no hold is recorded")
+        return replace(base, holds=True)
     return replace(base, why=f"{hold.value.set_by} since {hold.value.set_at:%Y-%m-%d %H:%M}: {hold.value.reason}")
 
 
@@ -99,11 +100,11 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     left = {zone: count for zone, count in leaving.left(cluster).items() if count}
     base = Precondition(
         key=SafetyCheck.KEY_STORE,
-        what="no KMS key store needs the HSMs that are removed",
-        problem="a KMS key store needs these HSMs",
+        what="no KMS key store depends on these HSMs",
+        problem="a KMS key store depends on these HSMs",
         holds=False,
         inputs=leaving.inputs,
-        fix="keep two ACTIVE HSMs in two zones, or delete the key store",
+        fix="keep 2 ACTIVE HSMs in 2 AZs, or delete the key store",
     )
     if isinstance(stores, Failed):
         unread = unreadable(base, stores)
@@ -112,21 +113,21 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     named = ", ".join(f"{store.name} is linked and {store.state}" for store in linked)
     harmless = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
     if not linked or harmless or (sum(left.values()) >= 2 and len(left) >= 2):
-        return replace(base, holds=True, why=named or "no key store is linked")
-    return replace(base, why=f"{named}; {sum(left.values())} ACTIVE in {len(left)} zones would remain")
+        return replace(base, holds=True, why=named)
+    return replace(base, why=f"{named}; ACTIVE HSMs left: {sum(left.values())}, AZs left: {len(left)}")
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Two ACTIVE HSMs remain."""
     count = sum(leaving.left(cluster).values())
+    takes, left = leaving.takes_active(cluster), counted(count, "ACTIVE HSM")
     return Precondition(
         key=SafetyCheck.SIZE,
-        what="two ACTIVE HSMs remain",
-        problem="fewer than two ACTIVE HSMs would remain",
-        holds=count >= 2 or not leaving.takes_active(cluster),
+        what=f"{left} will remain (minimum 2)" if takes else "no ACTIVE HSM is removed",
+        problem=f"{left} would remain (minimum 2)",
+        holds=count >= 2 or not takes,
         inputs=leaving.inputs,
-        why=f"{count} would remain" if count < 2 else f"{count} remain",
-        fix="--allow-outage REASON",
+        fix="add an HSM first, or --allow-outage REASON",
         waiver="--allow-outage",
     )
 
@@ -137,12 +138,11 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
     after = sum(1 for count in leaving.left(cluster).values() if count)
     return Precondition(
         key=SafetyCheck.ZONES,
-        what="the remaining HSMs are in two zones",
-        problem="the remaining HSMs would be in one zone",
+        what=f"the cluster will span {counted(after, 'AZ')}" + (" (minimum 2)" if after and before > 1 else ""),
+        problem="the cluster would span only 1 AZ (minimum 2)",
         holds=after >= min(2, before) or after == 0,
         inputs=leaving.inputs,
-        why=f"in {after} of {max(before, after)} zones",
-        fix="--allow-single-az REASON",
+        fix="add an HSM in another AZ first, or --allow-single-az REASON",
         waiver="--allow-single-az",
     )
 
@@ -151,11 +151,10 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
     """The cluster has a recent READY backup: without HSMs its keys exist only there."""
     base = Precondition(
         key=SafetyCheck.BACKUP,
-        what=f"a READY backup is younger than {MOST_FRESH.total_seconds() / 3600:.0f} h",
-        problem=f"no READY backup is younger than {MOST_FRESH.total_seconds() / 3600:.0f} h",
+        what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
+        problem=f"there is no READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         holds=False,
-        fix=f"wait for the next one, AWS takes one every 24 h (hsmctl backup list {cluster.cluster_id}), "
-        "or --allow-old-backup REASON",
+        fix=f"wait for the next daily backup (hsmctl backup list {cluster.cluster_id}), or --allow-old-backup REASON",
         waiver="--allow-old-backup",
     )
     if isinstance(backups, Failed):
@@ -165,7 +164,7 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         return replace(base, why="the cluster has no READY backup, or only ones that failed a drill")
     fresh = now - newest.created <= MOST_FRESH
     rest = "" if fresh else " is the newest that has not failed a drill"
-    return replace(base, holds=fresh, why=f"{newest.backup_id} of {newest.created:%Y-%m-%d %H:%M} UTC{rest}")
+    return replace(base, holds=fresh, why=f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC{rest}")
 
 
 def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondition:
@@ -175,7 +174,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
         what="a READY backup of the cluster exists",
         problem="the cluster has no READY backup",
         holds=False,
-        fix="--allow-no-backup REASON, if its keys can be lost forever",
+        fix="--allow-no-backup REASON, if you accept losing its keys permanently",
         waiver="--allow-no-backup",
     )
     if isinstance(backups, Failed):
@@ -183,7 +182,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None:
         return replace(base, why="all its keys would be lost; a backup that failed a drill does not count")
-    return replace(base, holds=True, why=f"{newest.backup_id} of {newest.created:%Y-%m-%d %H:%M} UTC")
+    return replace(base, holds=True, why=f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC")
 
 
 def ca_located(found: Outcome[str]) -> Precondition:
@@ -272,7 +271,7 @@ def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -
     """
     base = Precondition(
         key=SafetyCheck.MOST_KEYS,
-        what="no removed HSM holds more token keys than the remaining ones",
+        what="the remaining HSMs hold at least as many token keys",
         problem="an HSM to be removed holds more token keys than the remaining ones",
         holds=False,
         grade=Grade.INFERRED,
@@ -284,7 +283,7 @@ def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -
     stays = remaining_hsms(cluster, leaving.hsm_ids) or sorted(with_keys - leaving.hsm_ids)
     if not stays:
         return replace(base, holds=True, why="no HSM remains")
-    uncounted = replace(base, waiver="--allow-unequal")
+    uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or --allow-unequal REASON")
     if isinstance(samples, Failed):
         return unreadable(uncounted, samples)
     last = {name: values[-1].value for name, values in samples.value.items() if values}
@@ -293,7 +292,7 @@ def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -
         return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
     unseen = [name for name in (*goes, *stays) if name not in last]
     if unseen:
-        return replace(uncounted, unknown=True, why=f"unknown: CloudWatch has no key count of {', '.join(unseen)}")
+        return replace(uncounted, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(unseen)}")
     most = max(last[name] for name in stays)
     richer = [f"{name} holds {last[name]:.0f}" for name in goes if last[name] > most]
     return replace(base, holds=not richer, why=f"{', '.join(richer)}, the others {most:.0f}" if richer else "")
@@ -302,7 +301,7 @@ def not_richest(cluster: Cluster, leaving: Removal, samples: Outcome[Samples]) -
 def _compared(base: Precondition, active: Collection[str], samples: Samples, span: timedelta) -> Precondition:
     unseen = sorted(name for name in active if not samples.get(name))
     if unseen:
-        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count of {', '.join(unseen)}")
+        return replace(base, unknown=True, why=f"unknown: CloudWatch has no key count for {', '.join(unseen)}")
     moments: dict[datetime, set[float]] = {}
     for name in active:
         for sample in samples[name]:
@@ -310,7 +309,7 @@ def _compared(base: Precondition, active: Collection[str], samples: Samples, spa
     apart = max((at for at, values in moments.items() if len(values) > 1), default=None)
     last = {name: samples[name][-1].value for name in sorted(active)}
     if apart is None and len(set(last.values())) == 1:
-        return replace(base, holds=True, why=f"{next(iter(last.values())):.0f} each, for {_minutes(span)}")
+        return replace(base, holds=True, why=f"{next(iter(last.values())):.0f} each over the last {_minutes(span)}")
     counts = ", ".join(f"{name} {count:.0f}" for name, count in last.items())
     return replace(base, why=f"the counts differed within the last {_minutes(span)}: {counts}")
 

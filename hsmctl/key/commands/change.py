@@ -15,8 +15,8 @@ from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
-from hsmctl.cli.change_view import CHANGE, change_document
+from hsmctl.cli.change import ChangeOptions, changes, completed, run_change, run_with_progress
+from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
@@ -393,7 +393,7 @@ def _replicate(
         return connection.use(KeyReplication).plan(way, pick)
 
     def finish(made: Plan, events: Iterator[Event]) -> int:
-        answer = change_document(run_with_progress(session, events), made)
+        answer = completed(session, run_with_progress(session, events), made)
         left_out = tuple(warning for warning in made.warnings if warning.startswith(LEFT_OUT))
         code = ExitCode.PARTIAL if left_out else ExitCode.OK
         return session.show(CHANGE, answer, region=made.region, warnings=left_out, code=code)

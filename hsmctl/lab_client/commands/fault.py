@@ -158,7 +158,7 @@ def _list_lines(found: FaultList, page: Page) -> Iterator[str]:
         yield ""
     columns: tuple[Column[LabFaultKind], ...] = (
         Column(title="FAULT", cell=lambda kind: kind.name),
-        Column(title="TAKES", cell=lambda kind: " ".join(kind.takes)),
+        Column(title="OPTIONS", cell=lambda kind: " ".join(kind.takes)),
         Column(title="EFFECT", cell=lambda kind: kind.says if kind.lasts else f"{kind.says} One-time event."),
     )
     yield from table(columns, found.kinds, wide=page.wide, width=page.width)

@@ -81,7 +81,7 @@ def reset(session: Session, *, yes: bool) -> int:
     if not yes:
         raise UsageError("lab reset needs --yes", "it deletes all keys of the lab", "hsmctl lab reset --yes")
     session.without_context.use(LabRunner).reset()
-    session.out.say("the lab is deleted")
+    session.out.say("deleted the lab; to create a new one: hsmctl lab up")
     return ExitCode.OK
 
 
@@ -142,7 +142,7 @@ def _report(status: LabStatus) -> LabReport:
 
 def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
     mark = Mark.REPORTED if lab.healthy else Mark.BAD if lab.running else Mark.ATTENTION
-    running = "running" if lab.healthy else "running, but not all of its parts are"
+    running = "running" if lab.healthy else "running, but some components are down"
     yield f"{mark.glyph} the lab is {running if lab.running else 'not running'}"
     yield ""
     yield from details(
@@ -173,10 +173,10 @@ def _node_table(nodes: Sequence[LabNode], page: Page) -> list[str]:
         Column(title="", cell=lambda row: _NODE_MARKS.get(row.state, Mark.BAD).glyph),
         Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
         Column(title="STATE", cell=lambda row: row.state),
-        Column(title="ZONE", cell=lambda row: row.zone),
+        Column(title="AZ", cell=lambda row: row.zone),
         Column(title="ADDRESS", cell=lambda row: row.address),
         Column(title="PID", cell=lambda row: str(row.pid or "–"), right=True),
-        Column(title="MIB", cell=lambda row: f"{row.pss_kib / 1024:.1f}" if row.pss_kib else "–", right=True),
+        Column(title="MEMORY (MIB)", cell=lambda row: f"{row.pss_kib / 1024:.1f}" if row.pss_kib else "–", right=True),
         Column(title="PENDING", cell=lambda row: counted(row.waiting, "change") if row.waiting else ""),
         Column(title="QUARANTINE", cell=lambda row: counted(row.quarantined, "object") if row.quarantined else ""),
         Column(title="FAULTS", cell=lambda row: " ".join(row.faults)),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
 
 import click
@@ -9,6 +10,7 @@ from click.core import ParameterSource
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -136,12 +138,16 @@ _NAMES = {each.name: each.name for each in fields(LabOptions)} | {"zones": "azs"
 """The command-line name of each option."""
 
 
-def _up_lines(made: LabUp, _: Page) -> list[str]:
+def _up_lines(made: LabUp, page: Page) -> Iterator[str]:
+    ready = f"{Mark.REPORTED.glyph} The lab is ready ({made.seconds:.1f} s)"
     if not made.clusters:
-        return [f"{Mark.REPORTED.glyph} the lab is ready after {made.seconds:.1f} s, without a cluster"]
-    clusters = ", ".join(made.clusters)
-    lines = [f"{Mark.REPORTED.glyph} {clusters} is ACTIVE with {made.hsms} HSMs after {made.seconds:.1f} s"]
-    return [*lines, f"  {sizes(made.pss)} for each HSM"] if made.pss else lines
+        yield f"{ready}, without a cluster"
+        yield "next: hsmctl --lab ui, then press I to create a cluster"
+        return
+    yield f"{ready}: {', '.join(made.clusters)} is ACTIVE with {counted(made.hsms, 'HSM')}"
+    if made.pss and page.wide:
+        yield f"  memory per HSM: {sizes(made.pss)}"
+    yield "next: hsmctl --lab ui, or hsmctl --lab status"
 
 
 UP: View[LabUp] = View(schema="lab.up@1", document=LabUp, lines=_up_lines, names=lambda made: made.clusters)

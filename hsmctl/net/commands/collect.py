@@ -141,7 +141,7 @@ def _lines(document: NetCollected, page: Page) -> Iterator[str]:
     ends = f"{counted(len(document.clients), 'client')}, {counted(len(document.hsms), 'HSM')}"
     yield f"{mark.glyph} {document.file}: {ends}, {counted(document.calls, 'call')}"
     if not document.consistent:
-        yield f"{Mark.ATTENTION.glyph} the data is from times more than 30 s apart: --fresh reads all of it again"
+        yield f"{Mark.ATTENTION.glyph} some data was read more than 30 s apart; add --fresh to read it all again"
     if document.unreadable:
         yield ""
         yield from _holes(document, page)

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from hsmctl.base.marks import REACHES
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
@@ -100,6 +100,13 @@ def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
 
 
 def _lines(document: NetExplained, page: Page) -> Iterator[str]:
+    if document.verdict == NetVerdict.REACHABLE and not page.wide:
+        clients = list(dict.fromkeys(row.called for row in document.pairs))
+        hsms = counted(len({row.hsm for row in document.pairs}), "HSM")
+        allowed = f"The AWS configuration lets {some(clients)} reach {hsms}"
+        yield f"{REACHES[document.verdict].glyph} {allowed}. To test it: hsmctl net probe"
+        yield from remarks(document.pairs, page.width)
+        return
     yield f"{REACHES[document.verdict].glyph} {document.says}"
     yield ""
     yield from matrix(document.pairs, page)

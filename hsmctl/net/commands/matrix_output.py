@@ -97,5 +97,4 @@ def _legend(hsms: Sequence[str], rows: Sequence[PairRow], *, whole: bool) -> Ite
     named = [(number, hsm) for number, hsm in enumerate(hsms, 1) if whole or hsm in amiss]
     yield from (f"{number:>4}  {hsm}" for number, hsm in named)
     if len(named) < len(hsms):
-        others = f"the other {len(hsms) - len(named)}" if named else f"all {len(hsms)}"
-        yield f"every client reaches {others}: -o wide lists them"
+        yield f"every client reaches the other {len(hsms) - len(named)}: -o wide lists them"

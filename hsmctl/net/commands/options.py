@@ -183,7 +183,7 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
     left_out = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
     warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in left_out]
     if not collection.consistent:
-        warnings.append("the network data is from times more than 30 s apart: --fresh reads all of it again")
+        warnings.append("some network data was read more than 30 s apart; add --fresh to read it all again")
     return LoadedInquiry(
         inquiry=replace(inquiry, families=ends.families, asked=inquiry.asked if question.hsm else None),
         names=names,

@@ -95,7 +95,7 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
     verdicts = [row.verdict for row in rows]
     compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
     agreeing = sum(row.agreement == Agreement.AGREES for row in compared)
-    told = f"; static analysis and probe agree on {agreeing} of {len(compared)}" if compared else ""
+    told = f"; {agreeing} of {len(compared)} as the configuration predicts" if compared else ""
     return NetProbed(verdict=worst(verdicts), says=summary(verdicts) + told, exit=_exit(rows), pairs=rows)
 
 
@@ -109,6 +109,8 @@ def _exit(rows: Sequence[ProbeRow]) -> ExitCode:
 def _lines(document: NetProbed, page: Page) -> Iterator[str]:
     rows = sorted(document.pairs, key=lambda row: list(LEVELS).index(ProbeVerdict(row.verdict)))
     yield f"{REACHES[document.verdict].glyph if document.exit else Mark.PROVED.glyph} {document.says}"
+    if not page.wide and not any(row.error or _needs_sentence(row) for row in rows):
+        return
     yield ""
     yield from _table(rows, page)
     told = [row for row in rows if _needs_sentence(row)]
@@ -118,7 +120,7 @@ def _lines(document: NetProbed, page: Page) -> Iterator[str]:
     for line in _sentences(told):
         yield from wrapped("", line.split(" "), page.width, indent=2)
     if any(row.codes for row in told):
-        yield "hsmctl net explain shows these paths and how to fix them"
+        yield "next: hsmctl net explain shows the cause and the fix"
     for error, hint in errors:
         yield f"{Mark.UNREADABLE.glyph} {error}"
         yield from (f"  {line}" for line in (hint or "").splitlines())
@@ -130,7 +132,7 @@ def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
     for row in rows:
         said.setdefault((row.client, row.says, row.agreement), {}).setdefault(row.hsm, []).append(row.port)
     for (client, sentence, agreement), hsms in said.items():
-        against = f"{Mark.ATTENTION.glyph} contradiction, " if agreement == Agreement.CONTRADICTS else ""
+        against = f"{Mark.ATTENTION.glyph} Unexpected: " if agreement == Agreement.CONTRADICTS else ""
         ways = [f"{hsm} tcp/{port_text(union((port, port) for port in ports))}" for hsm, ports in hsms.items()]
         yield f"{against}{client} to {', '.join(ways)}: {sentence}"
 
@@ -152,7 +154,7 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
         Column(title="P95", cell=lambda row: _time(row.p95), right=True),
         Column(title="TLS", cell=lambda row: _time(row.handshake), right=True, wide=True),
         Column(title="LOST", cell=lambda row: str(row.losses), right=True, wide=True),
-        Column(title="STATIC", cell=_static_cell),
+        Column(title="EXPECTED", cell=_static_cell),
         Column(title="VERDICT", cell=lambda row: row.verdict, wide=True),
         Column(title="CERTIFICATE", cell=lambda row: row.fingerprint or "", wide=True),
     )
@@ -166,7 +168,7 @@ def symbol(row: ProbeRow) -> Mark:
 
 def answer_words(row: ProbeRow) -> str:
     """Result of the connection, in words."""
-    return (row.answer or "not probed").replace("_", " ").replace("tls", "TLS")
+    return (row.answer or "not probed").replace("open_tls", "open, TLS").replace("_", " ").replace("tls", "TLS")
 
 
 def _static_cell(row: ProbeRow) -> str:
@@ -327,7 +329,7 @@ def _from_aws(
             ends, _ = ask.endpoints_of(session, cluster, replace(question, words=tuple(sources), family="both"))
             inquiry = load(ask.collect_snapshot(session, ends, question).document)
     except HsmctlError as error:
-        return cluster, {}, (f"no static analysis: {error}",)
+        return cluster, {}, (f"the AWS network configuration was not checked: {error}",)
     asked = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
     return cluster, _by_client_name(session, explain(asked).pairs), ()
 

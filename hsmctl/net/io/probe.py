@@ -104,9 +104,7 @@ class TlsProber:
         greeting, *lines = finished.stdout.decode(errors="replace").splitlines() or [""]
         if greeting != _GREETING:
             why = finished.stderr.decode(errors="backslashreplace").strip().rpartition("\n")[2] or "no answer"
-            raise Unreachable(
-                f"{host.name} cannot probe by command", why, "the host needs bash and timeout (coreutils)"
-            )
+            raise Unreachable(f"{host.name} cannot run the probe", why, "the host needs bash and timeout (coreutils)")
         answers = {place: rest for place, _, rest in (line.partition("\t") for line in lines)}
         return tuple(_parse_result(target, answers.get(str(place), "")) for place, target in enumerate(targets))
 
@@ -182,7 +180,7 @@ def _parse_result(target: ProbeTarget, line: str) -> ProbeResult:
                 target=target, answer=ProbeAnswer.OPEN, method=ProbeMethod.COMMAND, opens=_seconds(began, ended)
             )
         case [status, _, _, said]:
-            late = ConnectionFailure(ProbeAnswer.TIMED_OUT, "no answer in time")
+            late = ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
             way = late if status == str(_TIMEOUT_STATUS) else closed(said)
             return ProbeResult(
                 target=target, answer=way.answer, detail=way.detail, method=ProbeMethod.COMMAND, losses=1

@@ -179,7 +179,7 @@ def _check_group(hsm: Hsm, interface: Interface, group_id: str) -> tuple[NetFind
         make_finding(
             FindingCode.HSM_SG_DETACHED,
             Direction.FORWARD,
-            f"{interface.id} of {hsm.hsm_id} does not carry the cluster's security group {group_id}.",
+            f"{interface.id} of {hsm.hsm_id} does not have the cluster's security group {group_id}.",
             evidence=(interface.id, group_id),
             fix=aws_command("ec2", verb, "--network-interface-id", interface.id, "--groups", *groups),
         ),

@@ -46,13 +46,17 @@ def combine(static: str | None, probe: ProbeResult | None) -> Combined:
     believed = ProbeVerdict.UNKNOWN if static is None else ProbeVerdict(static)
     met = _Outcome.NOTHING if probe is None else _outcome(probe)
     if met is _Outcome.NOTHING:
-        why = f"the probe had no result: {probe.detail or probe.answer}" if probe else "not probed"
+        why = f"the probe returned no result: {probe.detail or probe.answer}" if probe else "not probed"
         return Combined(believed, Agreement.STATIC_DECIDES, why)
     if believed is ProbeVerdict.UNKNOWN:
-        doubt = "there is no static analysis" if static is None else "the static analysis is incomplete"
+        doubt = (
+            "the AWS configuration was not checked"
+            if static is None
+            else "the AWS configuration could only be checked in part"
+        )
         return Combined(_PROBE_ONLY[met], Agreement.PROBE_DECIDES, f"{_SENTENCES[met]}; {doubt}")
     verdict, agreement, sentence = _COMBINED[believed, met]
-    return Combined(verdict, agreement, f"{_SENTENCES[met]}: {sentence}")
+    return Combined(verdict, agreement, _SENTENCES[met] + (", " if sentence.startswith("as ") else ". ") + sentence)
 
 
 class _Outcome(StrEnum):
@@ -88,11 +92,11 @@ def _outcome(probe: ProbeResult) -> _Outcome:
 
 
 _SENTENCES = {
-    _Outcome.SERVER: "the probe connected",
-    _Outcome.STRANGER: "something answers that does not look like an HSM",
-    _Outcome.STALLED: "the connection opens, but the TLS handshake hangs",
-    _Outcome.REFUSED: "the connection is refused",
-    _Outcome.LOST: "the probe could not connect",
+    _Outcome.SERVER: "connected",
+    _Outcome.STRANGER: "the server does not look like an HSM",
+    _Outcome.STALLED: "connected, but the TLS handshake timed out",
+    _Outcome.REFUSED: "connection refused",
+    _Outcome.LOST: "could not connect",
     _Outcome.SOMETIMES: "some connections open and some do not",
 }
 _PROBE_ONLY = {
@@ -104,15 +108,15 @@ _PROBE_ONLY = {
     _Outcome.SOMETIMES: ProbeVerdict.DEGRADED,
 }
 
-_ANALYSIS_WRONG = "the static analysis is wrong here: please report it with the output of hsmctl net collect"
-_INTERCEPTED = "compare the certificate's fingerprint; it may be another service or a device in between"
-_PACKETS_LOST = "the HSM hangs or large packets are lost; check the HSM, the path MTU and filtered ICMP"
+_ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this with the output of hsmctl net collect"
+_INTERCEPTED = "It may be another service or a proxy; compare the certificate's fingerprint"
+_PACKETS_LOST = "The HSM hangs or large packets are dropped; check the HSM, the path MTU and ICMP filtering"
 
 _COMBINED = {
     (ProbeVerdict.REACHABLE, _Outcome.SERVER): (
         ProbeVerdict.REACHABLE,
         Agreement.AGREES,
-        "as the routes and rules say",
+        "as the configuration predicts",
     ),
     (ProbeVerdict.REACHABLE, _Outcome.STRANGER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
     (ProbeVerdict.REACHABLE, _Outcome.STALLED): (
@@ -123,40 +127,40 @@ _COMBINED = {
     (ProbeVerdict.REACHABLE, _Outcome.REFUSED): (
         ProbeVerdict.BLOCKED,
         Agreement.AGREES,
-        "the path is open but nothing listens; the HSM is being replaced, or it does not use this port",
+        "The path is open, but nothing is listening: the HSM is being replaced, or does not use this port",
     ),
     (ProbeVerdict.REACHABLE, _Outcome.LOST): (
         ProbeVerdict.BLOCKED,
         Agreement.CONTRADICTS,
-        "AWS allows it; check what AWS cannot see: the client's firewall and its own routes (ip route get), "
+        "The AWS configuration allows it; check the client's firewall, its routes (ip route get) and "
         "on-premises firewalls",
     ),
     (ProbeVerdict.REACHABLE, _Outcome.SOMETIMES): (
         ProbeVerdict.DEGRADED,
         Agreement.CONTRADICTS,
-        "AWS allows all of them; check redundant paths outside AWS",
+        "The AWS configuration allows all of them; check redundant paths outside AWS",
     ),
     (ProbeVerdict.DEGRADED, _Outcome.SERVER): (
         ProbeVerdict.DEGRADED,
         Agreement.AGREES,
-        "the expected problem did not occur this time",
+        "The configuration predicts intermittent failures, but none occurred",
     ),
     (ProbeVerdict.DEGRADED, _Outcome.STRANGER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
     (ProbeVerdict.DEGRADED, _Outcome.STALLED): (ProbeVerdict.BLOCKED, Agreement.CONTRADICTS, _PACKETS_LOST),
     (ProbeVerdict.DEGRADED, _Outcome.REFUSED): (
         ProbeVerdict.BLOCKED,
         Agreement.AGREES,
-        "the path is open but nothing listens",
+        "The path is open, but nothing is listening",
     ),
     (ProbeVerdict.DEGRADED, _Outcome.LOST): (
         ProbeVerdict.BLOCKED,
         Agreement.CONTRADICTS,
-        "the static analysis expects that some connections work",
+        "The configuration predicts that some connections succeed",
     ),
     (ProbeVerdict.DEGRADED, _Outcome.SOMETIMES): (
         ProbeVerdict.DEGRADED,
         Agreement.AGREES,
-        "as the static analysis expects",
+        "as the configuration predicts",
     ),
     (ProbeVerdict.BLOCKED, _Outcome.SERVER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
     (ProbeVerdict.BLOCKED, _Outcome.STRANGER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
@@ -164,9 +168,9 @@ _COMBINED = {
     (ProbeVerdict.BLOCKED, _Outcome.REFUSED): (
         ProbeVerdict.BLOCKED,
         Agreement.CONTRADICTS,
-        "something answers although the path is blocked; a firewall rejects it, or the static analysis is wrong",
+        "The configuration predicts a timeout; a firewall rejects the connection, or the prediction is wrong",
     ),
-    (ProbeVerdict.BLOCKED, _Outcome.LOST): (ProbeVerdict.BLOCKED, Agreement.AGREES, "as the static analysis says"),
+    (ProbeVerdict.BLOCKED, _Outcome.LOST): (ProbeVerdict.BLOCKED, Agreement.AGREES, "as the configuration predicts"),
     (ProbeVerdict.BLOCKED, _Outcome.SOMETIMES): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
 }
 """The result for each static verdict and probe result: verdict, agreement and reason."""

@@ -242,7 +242,7 @@ def _pass_unknown_device(path: PacketPath, route: Route) -> None:
     path.add_findings(middlebox(identifier, route.kind, path.direction))
     if route.kind is not TargetKind.OTHER:
         path.limit_references(
-            GroupReferences(ingress=False, egress=False, broken_at=identifier, why="hides the sender of the packet")
+            GroupReferences(ingress=False, egress=False, broken_at=identifier, why="hides the source address")
         )
 
 

@@ -81,7 +81,7 @@ def parse_hold(text: str | bytes, name: str) -> Hold:
     try:
         kept = json_document(text)
         if kept["v"] > VERSION:
-            raise Conflict(name, f"its format is {kept['v']}, this hsmctl knows up to {VERSION}", "update hsmctl")
+            raise Conflict(name, f"its format is {kept['v']}, this hsmctl reads up to {VERSION}", "update hsmctl")
         return Hold(
             cluster_id=str(kept["cluster_id"]),
             reason=str(kept["reason"]),

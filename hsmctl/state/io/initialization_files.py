@@ -43,7 +43,7 @@ class InitializationStore:
             version = kept.pop("v")
             if version > VERSION:
                 raise Conflict(
-                    str(path), f"its format is {version}, this hsmctl knows up to {VERSION}", "update hsmctl"
+                    str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl"
                 )
             at = kept["submitted_at"]
             kept["submitted_at"] = None if at is None else datetime.fromisoformat(at)

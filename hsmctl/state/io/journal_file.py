@@ -118,7 +118,9 @@ class FileJournal:
                 return
             with stream:
                 if os.fstat(stream.fileno()).st_size > _LARGEST:
-                    hint = "archive it: move it out of the state folder; its open operations cannot be resumed then"
+                    hint = (
+                        "archive it: move it out of the state folder; its open operations can then no longer be resumed"
+                    )
                     raise Conflict(str(self.path), f"larger than {_LARGEST // MIB} MiB", hint)
                 yield from stream
 
@@ -237,7 +239,7 @@ def _parsed(line: _Line, path: Path) -> dict[str, object] | None:
     except (ValueError, TypeError, KeyError, RecursionError):
         return None
     if version > VERSION:
-        raise Conflict(str(path), f"its format is {version}, this hsmctl knows up to {VERSION}", "update hsmctl")
+        raise Conflict(str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl")
     return record
 
 

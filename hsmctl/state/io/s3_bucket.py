@@ -108,7 +108,9 @@ class S3Bucket:
     def put(self, key: str, body: bytes, replaces: str | None) -> str | None:
         """Write an object if its ETag is `replaces`, or with None if it does not exist."""
         if len(body) > LARGEST_OBJECT:
-            raise Conflict(key, f"it would be larger than {LARGEST_OBJECT >> 20} MiB", "change less at a time")
+            raise Conflict(
+                key, f"it would be larger than {LARGEST_OBJECT >> 20} MiB", "split the change into smaller ones"
+            )
         options = {**self._write_options(), **({"IfMatch": replaces} if replaces else {"IfNoneMatch": "*"})}
         # A bucket with Object Lock needs a checksum, and the SDK's own can be switched off.
         options["ContentMD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
@@ -133,13 +135,13 @@ class S3Bucket:
         with translated("s3:GetBucketPolicyStatus"):
             policy = self._call("get_bucket_policy_status", "NoSuchBucketPolicy")
         if policy.get("PolicyStatus", {}).get("IsPublic"):
-            hint = f"remove the statements for everybody from: aws s3api get-bucket-policy --bucket {name}"
-            raise Denied("the bucket is public", "its policy allows access by everybody", hint)
+            hint = f"remove the public statements from: aws s3api get-bucket-policy --bucket {name}"
+            raise Denied("the bucket is public", "its policy allows public access", hint)
         with translated("s3:GetBucketAcl"):
             grants = self._call("get_bucket_acl").get("Grants", ())
         if any(grant.get("Grantee", {}).get("URI", "").endswith(_EVERYBODY) for grant in grants):
             hint = f"aws s3api put-bucket-acl --bucket {name} --acl private"
-            raise Denied("the bucket is public", "its ACL allows access by everybody", hint)
+            raise Denied("the bucket is public", "its ACL allows public access", hint)
 
     def _encryption(self) -> Mapping[str, str]:
         with translated("s3:GetEncryptionConfiguration"):
@@ -162,7 +164,9 @@ class S3Bucket:
         except ClientError as error:
             code = error.response["Error"]["Code"]
             if code == "NoSuchBucket":
-                raise Conflict("no such bucket", "", "correct state, or create the bucket: hsmctl help team") from error
+                raise Conflict(
+                    "no such bucket", "", "correct the setting state, or create the bucket: hsmctl help team"
+                ) from error
             if code in expected:
                 return {}
             raise

@@ -87,7 +87,7 @@ def _access(path: Path, mode: int) -> Iterator[StateProblem]:
         )
     elif status.st_mode & mode != mode:
         yield StateProblem(
-            says=f"you may not write {path}", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
+            says=f"{path} is not writable", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
         )
 
 
@@ -99,8 +99,8 @@ def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
         return
     if damaged:
         yield StateProblem(
-            says=f"{numbered('line', damaged)} of {path} cannot be read: an open operation can be missing",
-            next_step="compare hsmctl hsm list with what was changed last, then hsmctl doctor --repair",
+            says=f"{numbered('line', damaged)} of {path} cannot be read: an open operation may be missing",
+            next_step="check the last change with hsmctl hsm list, then run hsmctl doctor --repair",
             repair=partial(journal.accept, (*damaged, *changed)),
         )
     elif changed:

@@ -98,7 +98,7 @@ class StateCopy:
     def _prepare(self, database: sqlite3.Connection) -> None:
         (version,) = database.execute("PRAGMA user_version").fetchone()
         if version > VERSION:
-            why = f"its format is {version}, this hsmctl knows up to {VERSION}"
+            why = f"its format is {version}, this hsmctl reads up to {VERSION}"
             raise Conflict(str(self._path), why, "update hsmctl")
         if not version:
             database.executescript(_TABLES)

@@ -60,7 +60,7 @@ def parse_entry(body: bytes) -> SharedEntry | None:
     try:
         kept = json_document(body)
         if kept["v"] > VERSION:
-            why = f"its format is {kept['v']}, this hsmctl knows up to {VERSION}"
+            why = f"its format is {kept['v']}, this hsmctl reads up to {VERSION}"
             raise Conflict("the shared journal", why, "update hsmctl")
         return SharedEntry(
             entry_id=str(kept["id"]),

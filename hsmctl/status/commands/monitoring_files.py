@@ -94,6 +94,6 @@ def show_file(session: Session, text: str, out: Path | None, code: int = ExitCod
 FILE: View[MonitoringFile] = View(
     schema="metrics.file@1",
     document=MonitoringFile,
-    lines=lambda shown, _: [f"{shown.file} written"] if shown.file else shown.text.splitlines(),
+    lines=lambda shown, _: [f"Wrote {shown.file}"] if shown.file else shown.text.splitlines(),
     names=lambda shown: [shown.file] if shown.file else [],
 )

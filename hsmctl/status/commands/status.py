@@ -14,7 +14,7 @@ import click
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import GRADES, Mark
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.table import Column, table
@@ -22,13 +22,12 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.status.rules.cluster_findings import PARKED
-from hsmctl.status.rules.fact_findings import LAST_CHECK, UNFINISHED
+from hsmctl.status.rules.fact_findings import UNFINISHED
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.status.status import RegionReader, RegionStatus, StatusChecks, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
-from hsmctl.sync.commands.check_cluster import typed_context
 from hsmctl.sync.rules.cluster_evidence import minute
 
 _LEVELS: Mapping[str, Level] = {
@@ -49,8 +48,8 @@ _MAX_NAMED = 5
 GRACE_SECONDS = 0.5
 """Extra seconds to evaluate the answers that arrived in time."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
-_NOT_ASKED = "not asked: users, quorum and trust anchors on client hosts; --host asks"
-_KEYS_NOT_ASKED = "not asked: values and attributes of keys; hsmctl sync check asks"
+_NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
+_KEYS_NOT_ASKED = "Skipped key values and attributes (run hsmctl sync check)"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -169,7 +168,7 @@ def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") 
         code = ExitCode.NO if StatusSeverity.WARNING in others else ExitCode.PARTIAL
     return StatusShown(
         severity=worst,
-        says=_summary(counts, len(rows), len(unread)),
+        says=_summary(counts, len(rows), [each.place for each in unread]),
         exit=code,
         counts=counts,
         clusters=tuple(_row(region, one, region.flags or options) for region, one in rows),
@@ -192,12 +191,18 @@ def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
     )
 
 
-def _summary(counts: Mapping[str, int], clusters: int, unread: int) -> str:
-    """`1 critical, 2 unknown on 3 clusters`, or that there are no problems."""
-    bad = (StatusSeverity.CRITICAL, StatusSeverity.WARNING, StatusSeverity.UNKNOWN, StatusSeverity.PENDING)
-    told = [f"{counts[severity]} {severity}" for severity in bad if counts[severity]]
-    told += [f"{counted(unread, 'region')} not read"] if unread else []
-    return f"{', '.join(told) or 'no problems'} on {counted(clusters, 'cluster')}"
+def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str]) -> str:
+    """`1 critical problem, 2 warnings in 3 clusters`, or that there are no problems; then the unreadable regions."""
+    nouns = {
+        StatusSeverity.CRITICAL: "critical problem",
+        StatusSeverity.WARNING: "warning",
+        StatusSeverity.UNKNOWN: "unknown result",
+        StatusSeverity.PENDING: "pending change",
+    }
+    told = ", ".join(counted(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
+    found = f"{told or 'No problems'} in {counted(clusters, 'cluster')}" if clusters else told
+    failed = f"Could not read {some(unread)}" if unread else ""
+    return ". ".join(filter(None, (failed, found))) or "No clusters found"
 
 
 def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterStatusRow:
@@ -243,16 +248,19 @@ def _finding_symbol(row: StatusFindingRow) -> Mark:
 
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     sign = _MARKS.get(shown.severity, Mark.REPORTED)
-    yield f"{sign.glyph} {shown.says}"
-    if shown.clusters:
-        yield ""
-        yield from _clusters(shown.clusters, page)
     told = [
         (row, each)
         for row in shown.clusters
         for each in row.findings
-        if page.wide or each.severity != StatusSeverity.OK or each.about == LAST_CHECK or each.brief == PARKED
+        if page.wide or each.severity != StatusSeverity.OK or each.brief == PARKED
     ]
+    if shown.severity == StatusSeverity.OK and shown.not_asked and not told:
+        yield f"{sign.glyph} {shown.says}. {shown.not_asked}."
+        return
+    yield f"{sign.glyph} {shown.says}"
+    if shown.clusters:
+        yield ""
+        yield from _clusters(shown.clusters, page)
     if told:
         yield ""
         yield from _findings(told, page, alone=len(shown.clusters) == 1)
@@ -263,10 +271,11 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
             f", {age(page.now, work.since)} ago" if work.since else ""
         )
     for place in shown.unread:
-        yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {place.place}: {place.why}"
+        yield f"{Mark.UNREADABLE.glyph} {place.place}: {place.why}"
     yield from dict.fromkeys(f"effect: {each.effect}" for _, each in told if each.effect)
     yield from dict.fromkeys(f"next: {each.way_out}" for _, each in told if each.way_out)
     yield from dict.fromkeys(f"next: {work.way_out}" for work in shown.unfinished if work.way_out)
+    yield from dict.fromkeys(f"next: {place.hint}" for place in shown.unread if place.hint)
     if shown.not_asked:
         yield shown.not_asked
 
@@ -318,9 +327,9 @@ def _findings(told: Sequence[tuple[ClusterStatusRow, StatusFindingRow]], page: P
         Column(title="", cell=lambda pair: _finding_symbol(pair[1]).glyph),
         Column(title="CLUSTER", cell=lambda pair: "" if alone else pair[0].cluster_id, shrinks=True),
         Column(title="TOPIC", cell=lambda pair: pair[1].topic),
-        Column(title="GRADE", cell=lambda pair: pair[1].grade or "–"),
+        Column(title="EVIDENCE", cell=lambda pair: pair[1].grade or "–", wide=True),
         Column(title="AGE", cell=lambda pair: age(page.now, pair[1].at) if pair[1].at else "", right=True),
-        Column(title="WHY", cell=lambda pair: _dated(pair[1])),
+        Column(title="DETAILS", cell=lambda pair: _dated(pair[1])),
     )
     return table(columns, told, wide=page.wide, width=page.width)
 
@@ -351,7 +360,7 @@ def check(shown: StatusShown) -> Check:
     return Check(
         level=_LEVELS[shown.severity],
         says=": ".join([shown.says, *(["; ".join(named) + more] if named else [])])
-        + (f" ({shown.not_asked})" if shown.not_asked else ""),
+        + (f". {shown.not_asked}" if shown.not_asked else ""),
         figures=figures,
         cases=[_case(row, each) for row in shown.clusters for each in row.findings]
         + [_work_case(work) for work in shown.unfinished]
@@ -447,7 +456,7 @@ def noun(
         _say_unfinished(session, left)
         raise
     results = read_regions(readers, session.without_context.clock, left + GRACE_SECONDS)
-    shown = document(results, host=host, options=typed_context(session))
+    shown = document(results, host=host, options=session.context_options())
     names = dict.fromkeys(each.region.name for each in results)
     return session.show(VIEW, shown, region=",".join(names), code=shown.exit)
 

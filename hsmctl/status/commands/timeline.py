@@ -136,7 +136,7 @@ def _exit_code(found: Timeline) -> ExitCode:
     failed = [each.error for each in found.looked if each.error]
     remote = [each for each in found.looked if each.source != "journal"]
     if not found.happenings and any(isinstance(error, Conflict) for error in failed) and not _events_found(remote):
-        raise Conflict(f"{found.cluster_id} not found", "no source has events of it", "hsmctl cluster list")
+        raise Conflict(f"{found.cluster_id} not found", "there are no events for it", "hsmctl cluster list")
     if len(failed) == len(remote):
         return ExitCode.DENIED if all(isinstance(error, Denied) for error in failed) else ExitCode.UNKNOWN
     return ExitCode.PARTIAL if found.unread else ExitCode.OK
@@ -204,7 +204,7 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
             cell=lambda line: " ".join(line.first.on) if page.wide else shortened(where(line.first.on), _MAX_NAME),
         ),
         Column(title="WHAT", cell=_event_text),
-        Column(title="GRADE", cell=lambda line: line.first.grade, wide=True),
+        Column(title="EVIDENCE", cell=lambda line: line.first.grade, wide=True),
         Column(title="REFERENCE", cell=lambda line: line.first.reference or "", wide=True),
     )
     lines = [EventGroup((row,)) for row in shown.happenings] if page.wide else list(folded(shown.happenings))
@@ -213,7 +213,7 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     else:
         yield "no events found"
     if shown.left_out:
-        yield f"{counted(shown.left_out, 'login or session event')} hidden: --sessions shows them"
+        yield f"{counted(shown.left_out, 'login or session event')} hidden (add --sessions)"
     yield from _incomplete_sources(shown.looked)
 
 

@@ -39,7 +39,7 @@ def of_state(cluster: Cluster) -> Iterator[StatusFinding]:
             topic=StatusTopic.STATE,
             severity=StatusSeverity.CRITICAL,
             brief="not activated",
-            says="initialized but not activated: anyone who can reach an HSM can take control of it",
+            says="not activated yet, so anyone who can reach an HSM can take control of it",
             fix=f"hsmctl cluster activate {cluster.cluster_id}",
         )
     elif cluster.state is ClusterState.DEGRADED:
@@ -68,11 +68,11 @@ def of_hsms(cluster: Cluster) -> Iterator[StatusFinding]:
         return
     active = cluster.active_hsms
     if not active:
-        text = "no HSM is active: nothing can be signed or decrypted"
+        text = "no HSM is active, so no key can be used"
         yield StatusFinding(topic=StatusTopic.HSM, severity=StatusSeverity.CRITICAL, brief="no active HSM", says=text)
     elif len(active) == 1:
-        text = f"only {active[0].hsm_id} is active: one failure away from an outage"
-        yield StatusFinding(topic=StatusTopic.HSM, severity=StatusSeverity.WARNING, brief="one HSM only", says=text)
+        text = f"only {active[0].hsm_id} is active; if it fails, the cluster is down"
+        yield StatusFinding(topic=StatusTopic.HSM, severity=StatusSeverity.WARNING, brief="single HSM", says=text)
     elif len(active) == len(cluster.hsms):
         yield StatusFinding(
             topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="active", says=f"{len(active)} HSMs are active"
@@ -95,14 +95,14 @@ def of_zones(cluster: Cluster) -> Iterator[StatusFinding]:
         return
     zones = sorted({hsm.zone for hsm in cluster.active_hsms})
     if len(zones) > 1:
-        says = f"active HSMs in {len(zones)} zones"
-        yield StatusFinding(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=f"{len(zones)} zones", says=says)
+        says = f"active HSMs in {len(zones)} AZs"
+        yield StatusFinding(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=f"{len(zones)} AZs", says=says)
     elif len(cluster.active_hsms) > 1:
-        says = f"all active HSMs are in {zones[0]}: the loss of this zone stops the cluster"
+        says = f"all active HSMs are in {zones[0]}; if this AZ fails, the cluster is down"
         yield StatusFinding(
             topic=StatusTopic.ZONES,
             severity=StatusSeverity.WARNING,
-            brief="one zone only",
+            brief="single AZ",
             says=says,
             fix=f"hsmctl cluster scale {cluster.cluster_id} --per-az 1",
         )

@@ -38,7 +38,7 @@ def of_health(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
     silent = [name for name in active if not seen.get(name)]
     sick = [name for name in active if seen.get(name) and seen[name][-1].value > 0]
     for name in sick:
-        says = f"{name} reports that it is unhealthy: AWS replaces it"
+        says = f"{name} is unhealthy; AWS should replace it automatically"
         yield StatusFinding(
             topic=StatusTopic.HSM,
             severity=StatusSeverity.CRITICAL,
@@ -48,13 +48,13 @@ def of_health(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
             at=seen[name][-1].at,
         )
     for name in silent:
-        says = f"{name} has not published the metric HsmUnhealthy recently: its health is unknown"
+        says = f"the health of {name} is unknown: CloudWatch has no recent HsmUnhealthy metric"
         yield StatusFinding(
             topic=StatusTopic.HSM, severity=StatusSeverity.UNKNOWN, brief="no metric", says=says, about=name, grade=None
         )
     if active and not silent and not sick:
         at = min(seen[name][-1].at for name in active)
-        says = f"HsmUnhealthy is 0 on {len(active)} of {len(active)}"
+        says = f"{len(active)} of {len(active)} HSMs are healthy"
         yield StatusFinding(
             topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="healthy", says=says, about="health", at=at
         )
@@ -83,7 +83,7 @@ def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Stat
         )
     zones = {hsm.zone for hsm in cluster.active_hsms}
     if linked and len(zones) < 2:
-        says = f"KMS needs two active HSMs in two zones; the cluster has {len(cluster.active_hsms)} in {len(zones)}"
+        says = f"KMS needs 2 active HSMs in 2 AZs; the cluster has {len(cluster.active_hsms)} in {len(zones)}"
         yield StatusFinding(topic=StatusTopic.KMS, severity=StatusSeverity.CRITICAL, brief="too few HSMs", says=says)
     if not linked:
         yield StatusFinding(
@@ -101,7 +101,7 @@ def of_backup(facts: Facts, backups: Sequence[Backup], most: timedelta) -> Itera
             severity, brief, says = StatusSeverity.CRITICAL, "no backup", "there is no READY backup"
         case Freshness.OLD:
             severity, brief = StatusSeverity.CRITICAL, age(found.age)
-            says = f"the newest backup is {age(found.age)} old, the maximum is {age(most)}"
+            says = f"the newest backup is {age(found.age)} old (maximum {age(most)})"
         case Freshness.FRESH:
             severity, brief, says = StatusSeverity.OK, age(found.age), f"the newest backup is {age(found.age)} old"
     at = found.newest.created if found.newest else None
@@ -155,7 +155,7 @@ def of_certificates(expiries: Sequence[CertificateExpiry], now: datetime) -> Ite
     good = [paper for paper in expiries if paper.expires - now > EXPIRES_SOON]
     if good and len(good) == len(expiries):
         first = min(good, key=lambda paper: paper.expires)
-        says = f"of {len(good)} certificates, the {first.what} certificate expires first, on {first.expires:%Y-%m-%d}"
+        says = f"{len(good)} valid certificates; next expiry: {first.what} certificate, on {first.expires:%Y-%m-%d}"
         yield StatusFinding(
             topic=StatusTopic.CERTIFICATE,
             severity=StatusSeverity.OK,
@@ -350,7 +350,7 @@ def of_last_check(facts: Facts, last: LastCheck | None) -> Iterator[StatusFindin
         severity, brief, says = (
             StatusSeverity.OK,
             "checked",
-            "last sync check: what it found is listed until it is fixed",
+            "last sync check: failed; its problems stay listed until they are fixed",
         )
     else:
         unknown = last.verdict in ("incomplete", "unknown")
@@ -381,7 +381,7 @@ def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterato
                 topic=_TOPICS.get(each.subject.partition(" ")[0], StatusTopic.REACH),
                 severity=StatusSeverity.CRITICAL,
                 brief="unresolved",
-                says=f"{each.says} (found {age(facts.at - min(each.at, facts.at))} ago)",
+                says=f"{each.says} (unresolved, last seen {age(facts.at - min(each.at, facts.at))} ago)",
                 about=each.subject,
                 at=each.at,
                 fix=each.command,

@@ -35,11 +35,11 @@ _ALARMING_OPERATIONS = frozenset(
 
 _SERVICE_EVENTS = {
     "DeleteBackup": "the retention policy deleted a backup",
-    "BackupDeletedPermanently": "a deleted backup cannot be restored any more",
-    "MigrationStart": "the change of the HSM type began",
-    "MigrationEnd": "the change of the HSM type ended",
-    "RollbackStart": "the rollback of the HSM type began",
-    "RollbackEnd": "the rollback of the HSM type ended",
+    "BackupDeletedPermanently": "a backup was deleted permanently",
+    "MigrationStart": "HSM type migration started",
+    "MigrationEnd": "HSM type migration finished",
+    "RollbackStart": "HSM type rollback started",
+    "RollbackEnd": "HSM type rollback finished",
 }
 """Events that CloudHSM writes about its own work (user guide, get-api-logs)."""
 
@@ -168,7 +168,7 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
     about = sorted(name for name in event.mentions if name.startswith(kinds))
     by = f", called by {event.invoked_by}" if event.invoked_by and not event.by_service else ""
     if event.by_service:
-        by = f": {_SERVICE_EVENTS.get(event.name, 'an event of the service itself')}"
+        by = f": {_SERVICE_EVENTS.get(event.name, 'service event')}"
     alarming = event.name in _ALARMING_OPERATIONS or event.name.startswith(("Authorize", "Revoke"))
     grave = bool(event.error) or (alarming and not event.by_service)
     return TimelineEvent(

@@ -66,7 +66,7 @@ def of_interrupted(operation: Operation) -> UnfinishedWork:
 def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:
     """A temporary cluster whose drill has ended; `cluster` is None if only its backups are left."""
     if cluster is None or cluster.state is ClusterState.DELETED:
-        says = f"a drill left backups of its temporary cluster {cluster_id}, which hold every key"
+        says = f"a drill left backups of its temporary cluster {cluster_id}; they contain all your keys"
     else:
         hsms = f"{counted(len(cluster.hsms), 'HSM')}, {hsm_cost(None)}, in " if cluster.hsms else ""
         says = f"a drill left {hsms}its temporary cluster {cluster_id}"

@@ -92,9 +92,9 @@ def _lines(found: SyncCanary, page: Page) -> Iterator[str]:
         mark = Mark.BAD if found.exit else Mark.REPORTED if reported else Mark.PROVED
     yield f"{mark.glyph} {found.says}"
     yield from dict.fromkeys(f"  {coverage.fix}" for coverage in reported if coverage.fix)
-    yield from (f"  destroyed {label} of an earlier run" for label in found.cleared)
+    yield from (f"  destroyed {label} left by an earlier run" for label in found.cleared)
     yield from (
-        f"{Mark.ATTENTION.glyph} {label} could not be destroyed; the next run tries again" for label in found.left
+        f"{Mark.ATTENTION.glyph} {label} could not be destroyed; the next run will retry" for label in found.left
     )
     columns: tuple[Column[Canary], ...] = (
         Column(title="KEY", cell=lambda row: row.label),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -133,10 +132,10 @@ def levels(context: Context, wanted: EvidenceOptions) -> frozenset[EvidenceLevel
         UsageError: the options do not fit together.
     """
     if wanted.via == LAB_NODE and context.kind is not ContextKind.LAB:
-        raise UsageError("--via lab-node", "only the HSMs of a lab can be read one by one", "--via login")
+        raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
     if wanted.via in tuple(EvidenceLevel):
         if wanted.replicas:
-            why = "the HSMs of a real cluster cannot be read one by one"
+            why = "the HSMs of a real cluster cannot be read individually"
             raise UsageError(
                 f"--via {wanted.via}",
                 why,
@@ -204,7 +203,7 @@ def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], session:
         keys=None if evidence.keys is None else len(evidence.keys),
         counts=evidence.counts,
         aws_requests=session.connection.aws.requests,
-        findings=tuple(_row(each, typed_context(session)) for each in report.findings),
+        findings=tuple(_row(each, session.context_options()) for each in report.findings),
         says=report.headline,
         checked=report.checked,
         not_checked=report.not_checked or None,
@@ -212,19 +211,6 @@ def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], session:
         compared=report.compared,
         hsms=report.hsms,
     )
-
-
-def typed_context(session: Session) -> str:
-    """The typed options that a suggested command needs to work on the same cluster."""
-    flags = session.flags
-    chosen = {
-        "--context": flags.context,
-        "--profile": flags.profile,
-        "--region": flags.region,
-        "--endpoint-url": flags.endpoint_url,
-    }
-    words = [word for option, value in chosen.items() if value for word in (option, value)]
-    return shlex.join(["--lab", *words] if flags.lab else words)
 
 
 def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
@@ -267,13 +253,13 @@ def _lines(found: Coverage, page: Page) -> Iterator[str]:
     if page.wide:
         columns: tuple[Column[HsmCounts], ...] = (
             Column(title="HSM", cell=lambda row: row.hsm_id),
-            Column(title="ZONE", cell=lambda row: row.zone),
+            Column(title="AZ", cell=lambda row: row.zone),
             Column(title="KEYS", cell=lambda row: "–" if row.keys is None else f"{row.keys:,}", right=True),
             Column(title="USERS", cell=lambda row: "–" if row.users is None else f"{row.users:,}", right=True),
         )
         yield ""
         yield from table(columns, found.hsms, wide=True, width=page.width)
-        yield f"{found.scope}; {counted(found.aws_requests, 'AWS request')}; reported, not verified"
+        yield f"{found.scope}; {counted(found.aws_requests, 'AWS request')}; as reported by AWS and cloudhsm-cli"
 
 
 def _explanation(row: EvidenceRow) -> Iterator[str]:

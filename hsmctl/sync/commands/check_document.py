@@ -8,7 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import CELLS, VERDICTS, Mark
+from hsmctl.base.marks import CELLS, VERDICTS, Mark, Tone
 from hsmctl.base.text_format import brief, counted, counted_of, instant, user_names
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
@@ -202,13 +202,13 @@ def _exit(
 
 
 def _says(report: Report, rare: Sequence[ComparedKey], wanted: CheckRequirements, drift: BaselineChanges | None) -> str:
-    """The verdict in one line, with the demands that were not met."""
-    says = [report.words]
+    """The verdict in one line, after the requirements that were not met."""
+    says = []
     if rare:
-        says.append(f"{counted(len(rare), 'key')} on fewer than {counted(wanted.copies, 'replica')}")
+        says.append(f"{counted(len(rare), 'key')} with fewer than {wanted.copies} copies")
     if drift and not drift.kept:
-        says.append(f"since the baseline {len(drift.gone):,} gone, {len(drift.changed):,} changed")
-    return "; ".join(says)
+        says.append(f"{len(drift.gone):,} missing and {len(drift.changed):,} changed since the baseline")
+    return ". ".join([*says, report.words])
 
 
 def _scarce(row: ComparedKey) -> ScarceRow:
@@ -237,7 +237,9 @@ def _hidden(scope: VisibleScope) -> tuple[str, ...]:
     """A warning about objects that the user cannot see."""
     if scope.total is None or scope.total <= scope.visible:
         return ()
-    return (f"{counted(scope.total - scope.visible, 'object')} not visible to {user_names(scope.users)}: unproven",)
+    return (
+        f"{counted(scope.total - scope.visible, 'object')} not visible to {user_names(scope.users)} and not checked",
+    )
 
 
 def _remark(row: RemarkRow) -> str:
@@ -302,12 +304,20 @@ def progress(reading: Reading) -> str:
 
 
 def _lines(report: SyncReport, page: Page) -> Iterator[str]:
-    yield f"{VERDICTS[SyncVerdict(report.verdict)].glyph} {report.says}"
-    yield f"  {_scope(report)}"
-    yield from (f"  {count:,} unproven: {reason}" for reason, count in report.reasons.items())
+    mark = VERDICTS[SyncVerdict(report.verdict)]
+    if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
+        mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
+    yield f"{mark.glyph} {report.says}"
+    remarkable = report.differences or report.unsettled or report.scarce or report.baseline or report.reasons
+    if report.exit == ExitCode.OK and not (remarkable or page.wide):
+        return
+    if any(row.error is None for row in report.replicas):
+        yield f"  {_scope(report)}"
+    yield from (f"  {count:,} not verified: {reason}" for reason, count in report.reasons.items())
     yield ""
     yield from _replica_table(report.replicas, page)
-    yield f"  {_cost(report)}"
+    if page.wide:
+        yield f"  {_cost(report)}"
     if found := (*report.differences, *report.unsettled):
         yield ""
         yield from _difference_table(found, page)
@@ -325,10 +335,12 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 def _scope(report: SyncReport) -> str:
     """How much the check could see, in words."""
     scope = report.scope
-    seen = f"{counted_of(scope.visible, scope.total, 'object')} seen as {user_names(scope.users)}"
-    # The line of this verdict has the numbers already.
-    told = report.verdict == SyncVerdict.NO_DIFFERENCE_SEEN
-    return seen if told else f"{seen}; {report.proved:,} proved, {report.unproven:,} unproven"
+    whole = scope.visible == scope.total
+    seen = f"all {counted(scope.visible, 'object')}" if whole else counted_of(scope.visible, scope.total, "object")
+    how = f"{report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
+    read = sum(row.error is None for row in report.replicas)
+    where = f" on {read} of {len(report.replicas)}" if read < len(report.replicas) else ""
+    return f"Checked {seen} as {user_names(scope.users)}{where}: {how}"
 
 
 def _cost(report: SyncReport) -> str:
@@ -341,11 +353,11 @@ def _cost(report: SyncReport) -> str:
 def _replica_table(replicas: Sequence[ReplicaRow], page: Page) -> list[str]:
     columns: tuple[Column[ReplicaRow], ...] = (
         Column(title="", cell=lambda row: _replica_mark(row).glyph),
-        Column(title="REPLICA", cell=lambda row: row.name, shrinks=True),
-        Column(title="ZONE", cell=lambda row: row.group or "–"),
+        Column(title="HSM/TOKEN", cell=lambda row: row.name, shrinks=True),
+        Column(title="AZ", cell=lambda row: row.group or "–"),
         Column(title="KEYS", cell=lambda row: "–" if row.keys is None else f"{row.keys:,}", right=True),
         Column(title="ADDRESS", cell=lambda row: row.address or "–", wide=True),
-        Column(title="WHY", cell=lambda row: row.error or ""),
+        Column(title="DETAILS", cell=lambda row: row.error or ""),
     )
     return table(columns, replicas, wide=page.wide, width=page.width)
 
@@ -379,10 +391,10 @@ def _scarce_table(scarce: Sequence[ScarceRow], page: Page) -> list[str]:
 
 def _baseline_lines(found: BaselineRow) -> Iterator[str]:
     """The changes since a baseline."""
-    counts = f"{len(found.gone):,} gone, {len(found.changed):,} changed, {found.new:,} new"
+    counts = f"{len(found.gone):,} missing, {len(found.changed):,} changed, {found.new:,} new"
     counts += f", {found.not_compared:,} compared by name only" if found.not_compared else ""
     yield f"since the baseline of {instant(found.taken_at)}: {counts}"
-    yield from (f"{Mark.BAD.glyph} {brief(name)} is gone" for name in found.gone)
+    yield from (f"{Mark.BAD.glyph} {brief(name)} is missing" for name in found.gone)
     yield from (f"{Mark.DIFFERENT.glyph} {brief(name)} has a different key value" for name in found.changed)
 
 
@@ -393,7 +405,7 @@ def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–"),
-        Column(title="WHY UNPROVEN", cell=lambda row: "; ".join(row.reasons)),
+        Column(title="WHY NOT VERIFIED", cell=lambda row: "; ".join(row.reasons)),
     )
     return table(columns, unproven, wide=page.wide, width=page.width)
 

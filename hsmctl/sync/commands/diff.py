@@ -296,7 +296,7 @@ def _lines(found: SyncDiff, page: Page) -> Iterator[str]:
     for side in (found.first, found.second):
         yield from (f"{Mark.UNREADABLE.glyph} could not read {line}" for line in side.unread)
         if side.torn:
-            yield f"{Mark.ATTENTION.glyph} the replicas of {side.name} disagree: hsmctl sync check {side.name}"
+            yield f"{Mark.ATTENTION.glyph} the HSMs of {side.name} differ: hsmctl sync check {side.name}"
     if found.keys:
         yield ""
         yield from _key_table(found, page)
@@ -338,7 +338,7 @@ def _key_table(found: SyncDiff, page: Page) -> list[str]:
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
         Column(title="FOUND", cell=lambda row: _found(row, sides), shrinks=True),
-        Column(title="GRADE", cell=lambda row: row.grade),
+        Column(title="EVIDENCE", cell=lambda row: row.grade),
     )
     return table(columns, found.keys, wide=page.wide, width=page.width)
 
@@ -355,7 +355,7 @@ def _fact_table(found: SyncDiff, rows: Sequence[FactRow], page: Page) -> list[st
         Column(title="WHAT", cell=lambda row: f"{row.kind} {row.what}"),
         Column(title=found.first.name.upper(), cell=lambda row: row.first or "unknown", shrinks=True),
         Column(title=found.second.name.upper(), cell=lambda row: row.second or "unknown", shrinks=True),
-        Column(title="GRADE", cell=lambda row: "unknown" if row.same is None else row.grade),
+        Column(title="EVIDENCE", cell=lambda row: "unknown" if row.same is None else row.grade),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 

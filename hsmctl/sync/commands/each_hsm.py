@@ -32,7 +32,7 @@ def check_each_hsm(session: Session, cluster: str | None, wanted: EvidenceOption
         left = (until - connection.clock.monotonic()) * _OWN_PART
         report = connection.use(EachHsmChecks).check(found, wanted.client, seconds=left)
     except HsmctlError as error:
-        warning = f"Single HSMs were not read, so this is the evidence of the whole cluster. Cause: {error}"
+        warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
         warning += f". Fix: {error.hint}" if error.hint else ""
         return check_evidence(session, cluster, frozenset(EvidenceLevel), wanted, seconds, (warning,))
     for user in report.scope.users[: 1 if report.differences else None]:  # a problem is stored once

@@ -102,12 +102,12 @@ def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
     try:
         return within(session.connection.account.clusters, "AWS", clock=clock, deadline=clock.monotonic() + seconds)
     except HsmctlError as error:
-        session.out.say(f"warning: the file lacks the state of the clusters: {error}")
+        session.out.say(f"warning: the file does not include the cluster state: {error}")
         return ()
 
 
 def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
-    names = "with labels and ids" if written.names else "names redacted"
+    names = "with labels and IDs" if written.names else "names redacted"
     yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"
     yield f"  SHA-256 {written.sha256}"
 

@@ -159,7 +159,7 @@ def _report(checks: Sequence[PastCheck]) -> ReportRow:
 def _history_lines(rows: Sequence[CheckRow], page: Page) -> list[str]:
     columns: tuple[Column[CheckRow], ...] = (
         Column(title="", cell=lambda row: VERDICTS[row.verdict].glyph),
-        Column(title="AT", cell=lambda row: instant(row.at)),
+        Column(title="TIME", cell=lambda row: instant(row.at)),
         Column(title="SCOPE", cell=lambda row: row.scope, shrinks=True),
         Column(title="KEYS", cell=lambda row: f"{row.keys:,}", right=True),
         Column(title="VERDICT", cell=lambda row: row.says if page.wide else row.verdict),
@@ -172,7 +172,7 @@ def _report_lines(rows: Sequence[ReportRow], page: Page) -> Iterator[str]:
         if place:
             yield ""
         mark = Mark.BAD if row.open_since else Mark.REPORTED
-        well = f"OK in {row.well:,} of {counted(row.checks, 'check')}"
+        well = f"{row.well:,} of {counted(row.checks, 'check')} passed"
         yield f"{mark.glyph} {row.scope}: {well} since {instant(row.first)}"
         if row.open_since:
             yield f"  failing for {age(page.now, row.open_since)}"
@@ -180,14 +180,14 @@ def _report_lines(rows: Sequence[ReportRow], page: Page) -> Iterator[str]:
             lasted = f"median {_lasted(row.median_seconds)}, longest {_lasted(row.longest_seconds)}"
             yield f"  {counted(row.healed, 'earlier problem')}: {lasted}"
         for key, times in list(row.flapping.items())[:_NAMED]:
-            yield f"  {Mark.ATTENTION.glyph} {key} became wrong {times:,} times"
+            yield f"  {Mark.ATTENTION.glyph} {key} went out of sync {times:,} times"
         yield ""
         yield from _spark_table(row.replicas, page)
 
 
 def _spark_table(rows: Sequence[SparkRow], page: Page) -> list[str]:
     columns: tuple[Column[SparkRow], ...] = (
-        Column(title="REPLICA", cell=lambda row: row.replica, shrinks=True),
+        Column(title="HSM/TOKEN", cell=lambda row: row.replica, shrinks=True),
         Column(title="CHECKS (NEWEST LAST)", cell=lambda row: row.spark),
     )
     return table(columns, rows, wide=page.wide, width=page.width)

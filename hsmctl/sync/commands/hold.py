@@ -80,13 +80,16 @@ LIST = list_view(
 SET: View[HoldRow] = View(
     schema="sync.hold.set@1",
     document=HoldRow,
-    lines=lambda row, _: [f"{Mark.ATTENTION.glyph} {row.cluster} is on hold: hsmctl removes nothing from it"],
+    lines=lambda row, _: [
+        f"{Mark.ATTENTION.glyph} {row.cluster} is on hold. Deletions are blocked until you release the hold:",
+        f"  hsmctl sync hold release {row.cluster} --reason TEXT",
+    ],
     names=lambda row: [row.cluster],
 )
 RELEASED: View[HoldRow] = View(
     schema="sync.hold.release@1",
     document=HoldRow,
-    lines=lambda row, _: [f"{row.cluster}: hold released; it was set by {row.set_by}: {row.reason}"],
+    lines=lambda row, _: [f"{Mark.REPORTED.glyph} {row.cluster}: hold released (set by {row.set_by}: {row.reason})"],
     names=lambda row: [row.cluster],
 )
 

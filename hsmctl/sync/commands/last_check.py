@@ -19,11 +19,18 @@ def exchange_findings(session: Session, cluster_id: str, seen: Seen) -> str:
         checks, problems = history.checks(cluster_id, now - RECENT), history.problems(cluster_id)
     except (Unreachable, Conflict) as error:
         return f"last sync check unknown: {error}"
-    last = "no sync check in the last 24 h; hsmctl sync check compares keys, users and policies"
+    last = "no sync check in the last 24 h (run hsmctl sync check)"
     if checks:
         last = f"last sync check {age(now, checks[-1].at)} ago"
         last += "" if is_itemized(checks[-1].at, problems) else f": {checks[-1].says}"
     others = [each for each in problems if each.says and each.subject not in seen and now - each.at <= RECENT]
     return "; ".join(
-        [last, *(f"found {age(now, each.at)} ago: {each.says}" for each in others[:_NAMED] if each.says not in last)]
+        [
+            last,
+            *(
+                f"unresolved, last seen {age(now, each.at)} ago: {each.says}"
+                for each in others[:_NAMED]
+                if each.says not in last
+            ),
+        ]
     )

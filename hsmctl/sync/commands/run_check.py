@@ -72,7 +72,7 @@ def deep_nonce(connection: Connection, command: str, *, yes: bool) -> bytes:
         named = ", ".join(context.deep_allow)
         raise UsageError(
             f"{command} --deep",
-            f"it uses each key named {named} once on every replica; HSMs log each use and may count it",
+            f"it uses each key named {named} once on every HSM or token; HSMs log each use and may count it",
             f"hsmctl {command} --deep --yes",
         )
     return nonce

@@ -122,7 +122,9 @@ def check_sync(
     )
     drift = _since(earlier, report)
     if keep and then and drift and not drift.kept and keep.exists() and keep.samefile(then):
-        session.out.say(f"warning: {keep} is not replaced, because it shows the loss; to accept it, omit --baseline")
+        session.out.say(
+            f"warning: {keep} was not updated, because keys are missing or changed; to accept that, omit --baseline"
+        )
     elif keep:
         _save(keep, report, session)
     demand = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
@@ -160,5 +162,7 @@ def _save(file: Path, report: Report, session: Session) -> None:
     """
     if report.unreadable:
         silent = ", ".join(reading.replica.name for reading in report.unreadable)
-        raise Unreachable("--save-baseline", f"{silent} could not be read", "try again when every replica can be read")
+        raise Unreachable(
+            "--save-baseline", f"{silent} could not be read", "try again when every HSM and token can be read"
+        )
     save(file, baseline(report.readings, session.connection.clock.now()))

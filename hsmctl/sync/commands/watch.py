@@ -196,7 +196,7 @@ def _row(change: SyncChange, now: datetime) -> ChangeRow:
 
 def _keys_only(row: ChangeRow) -> ChangeRow:
     """A verdict on replicas says what a check through a client host would add."""
-    says = f"{row.says}; not asked: users and policies, hsmctl sync check --via host asks"
+    says = f"{row.says}; skipped users and policies (run hsmctl sync check --via host)"
     return replace(row, says=says) if row.kind == SyncChangeKind.VERDICT else row
 
 
@@ -207,11 +207,11 @@ def _failed(error: HsmctlError, now: datetime) -> ChangeRow:
 def _lines(rows: Sequence[ChangeRow], page: Page) -> list[str]:
     columns: tuple[Column[ChangeRow], ...] = (
         Column(title="", cell=lambda row: _mark(row).glyph),
-        Column(title="AT", cell=lambda row: instant(row.at)),
+        Column(title="TIME", cell=lambda row: instant(row.at)),
         Column(title="WHAT", cell=lambda row: " on ".join(filter(None, (row.subject or row.kind, row.replica)))),
         Column(title="BEFORE", cell=lambda row: row.before or "–"),
         Column(title="AFTER", cell=lambda row: row.says if row.kind == SyncChangeKind.VERDICT else row.after),
-        Column(title="WHY", cell=lambda row: "" if row.kind == SyncChangeKind.VERDICT else row.says, shrinks=True),
+        Column(title="DETAILS", cell=lambda row: "" if row.kind == SyncChangeKind.VERDICT else row.says, shrinks=True),
     )
     return table(columns, rows, wide=page.wide, width=page.width) if rows else []
 

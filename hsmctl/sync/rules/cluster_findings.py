@@ -67,14 +67,14 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             effect="Its keys were not checked.",
         )
         if isinstance(error, PinRefused) or "login reset" in error.hint:
-            says = "If the context has the right password, an HSM has another one."
+            says = "If the configured password is correct, it differs on at least one HSM."
             change = f"hsmctl user change-password {name} --cluster {cluster}"
             steps = (
                 NextStep(StepAction.REPAIR, "Set the password on every HSM", says, change),
                 NextStep(StepAction.REPAIR, "Clear the failed-login guard", "", f"hsmctl login reset {name}"),
                 NextStep(StepAction.CHECK, "Check again", "", f"hsmctl sync check {cluster}"),
             )
-            headline = f"The password of {user} was refused; hsmctl does not try it again"
+            headline = f"The password of {user} was refused; hsmctl will not retry it"
             found = replace(found, headline=headline, steps=steps, listed_by=user)
         elif error.hint:
             found = replace(found, effect=f"{found.effect} Next: {error.hint}")
@@ -92,7 +92,7 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         repair = f"hsmctl net probe --client {shell_word(evidence.host)}"
         yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
     for hsm_id in evidence.moving:
-        says = "being added or removed: it may miss changes of users and policies made now"
+        says = "being added or removed; it may miss user and policy changes made now"
         yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.NOTE, EvidenceLevel.CONTROL)
 
 
@@ -100,7 +100,7 @@ def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """HSMs that AWS reports as unhealthy or DEGRADED. No client is the cause of what they do not answer."""
     kind, level = EvidenceKind.HSM, EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
-        says = "AWS reports it as unhealthy and replaces it; what it holds was not seen"
+        says = "Unhealthy, so its keys were not checked; AWS should replace it automatically"
         yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.UNSEEN, level)
     for hsm_id in evidence.degraded:
         yield CoverageFinding(kind, hsm_id, "AWS reports it as DEGRADED", EvidenceSeverity.NOTE, level)
@@ -127,8 +127,8 @@ def _counts(evidence: ClusterEvidence, metric: str) -> CoverageFinding:
     listed = (evidence.keys if metric == KEY_METRIC else evidence.users) is not None
     effect = "A key or user is not on every HSM; removing an HSM can destroy its last copy."
     if listed:
-        effect = "The listing does not explain this: the counts are late, or keys of other crypto users differ."
-    says = "After adding the other crypto users to crypto_users." if listed else "It names the key or user."
+        effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
+    says = "After adding the other crypto users to crypto_users." if listed else "It shows which key or user differs."
     copying = "" if lasts else "; a copy may be in progress"
     return CoverageFinding(
         EvidenceKind.COUNT,

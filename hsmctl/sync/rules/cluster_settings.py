@@ -106,7 +106,7 @@ def fingerprint(certificate: str) -> str:
 
 def _user(user: HsmUser) -> str:
     """The role, MFA status and approver status of a user."""
-    more = {"second factor": user.mfa, "approver": user.quorum}
+    more = {"MFA required": user.mfa, "approver": user.quorum}
     return ", ".join([user.role, *(f"{name} {word}" for name, word in more.items() if word)])
 
 

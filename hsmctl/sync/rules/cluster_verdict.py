@@ -190,18 +190,18 @@ def judge(evidence: ClusterEvidence) -> CoverageReport:
 
 def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     """How much could be seen, in one line, and whether that was everything."""
-    parts = [f"{len(evidence.active)} ACTIVE HSMs"]
+    parts = [counted(len(evidence.active), "ACTIVE HSM")]
     if evidence.connected is not None:
         parts.append(f"{evidence.host} is connected to {evidence.connected}")
     if evidence.users is not None:
-        parts.append(f"{len(evidence.users)} users")
+        parts.append(counted(len(evidence.users), "user"))
     if evidence.keys is None:
         return f"{'; '.join(parts)}; keys not read", False
     seen = len(evidence.keys)
-    parts.append(f"{seen:,} keys seen as {user_names(evidence.as_users)}")
+    parts.append(f"{counted(seen, 'key')} checked as {user_names(evidence.as_users)}")
     on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
     if on_hsms is not None and on_hsms > seen:
-        parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - seen:,} not visible: unproven")
+        parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - seen:,} were only counted")
     complete = evidence.total in (None, seen) and on_hsms is not None and on_hsms <= seen
     return "; ".join(parts), complete and (evidence.connected or 0) >= len(evidence.active)
 

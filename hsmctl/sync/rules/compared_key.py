@@ -170,7 +170,7 @@ def _reasons(holdings: Sequence[Holding]) -> tuple[str, ...]:
     proofs = [key.proof for held in holdings for key in held if key.proof]
     told = dict.fromkeys(proof.reason for proof in proofs if proof.reason)
     answered = any(proof.kind is ProofKind.DIGEST for proof in proofs)
-    return tuple(told) or (("the replicas used it in different ways",) if answered else ())
+    return tuple(told) or (("the HSMs or tokens used different mechanisms",) if answered else ())
 
 
 @lru_cache(maxsize=4096)

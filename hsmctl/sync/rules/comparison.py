@@ -20,6 +20,7 @@ from operator import attrgetter
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.text_format import counted
 from hsmctl.state.rules.past_check import Cell as Cell
 from hsmctl.sync.rules.compared_key import ERRORS as ERRORS
 from hsmctl.sync.rules.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
@@ -156,36 +157,47 @@ class Report:
     @property
     def words(self) -> str:
         """The verdict in one line, with the numbers behind it."""
+        verdict, count = self.verdict.capitalize(), len(self.rows)
         match self.verdict:
             case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
-                return f"nothing to compare: one replica only (keys seen: {len(self.rows):,})"
+                return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_keys(count)})"
             case SyncVerdict.NO_DIFFERENCE_SEEN:
-                seen = "no difference seen" if self.scope.full else "visible keys agree"
-                return f"{seen} ({self.proved:,} proved, {self.unproven:,} unproven)"
-            case SyncVerdict.NOT_IN_SYNC | SyncVerdict.ATTRIBUTES_DIFFER:
+                keys = counted(count, "key" if self.scope.full else "visible key")
+                return f"No differences found in {keys} on {self._replicas}"
+            case SyncVerdict.IN_SYNC:
+                return f"In sync: verified {_keys(count)} on {self._replicas}"
+            case SyncVerdict.ATTRIBUTES_DIFFER:
+                return f"Attributes differ in {_keys(len(self.differences))}"
+            case SyncVerdict.NOT_IN_SYNC:
                 count = len(self.differences)
-                return f"{self.verdict}: {_keys(count)} {'differs' if count == 1 else 'differ'}"
+                return f"{verdict}: {_keys(count)} {'differs' if count == 1 else 'differ'}"
             case SyncVerdict.INCOMPLETE | SyncVerdict.UNKNOWN if why := "; ".join(self._gaps()):
-                return f"{self.verdict}: {why}"
-        return str(self.verdict)
+                return f"{verdict}: {why}"
+        return verdict
+
+    @property
+    def _replicas(self) -> str:
+        """`3 HSMs`, or `2 tokens` unless all are HSMs of a cluster."""
+        hsms = all(reading.replica.name.startswith("hsm-") for reading in self.readings)
+        return counted(len(self.readings), "HSM" if hsms else "token")
 
     def _gaps(self) -> list[str]:
         """Why the verdict is only incomplete or unknown."""
         joining = sum(bool(reading.replica.absent) for reading in self.unreadable)
-        silent, of = len(self.unreadable) - joining, f"of {len(self.readings)} replicas"
+        silent, of = len(self.unreadable) - joining, f"of {self._replicas}"
         by_cell = Counter(row.worst for row in self.unsettled)
         found = {
-            f"{silent} {of} not readable": silent,
+            f"could not read {silent} {of}": silent,
             f"{joining} {of} not ready": joining,
             f"{_keys(by_cell[Cell.CHANGING])} changing": by_cell[Cell.CHANGING],
-            f"{_keys(by_cell[Cell.HEALING])} healing": by_cell[Cell.HEALING],
-            "visible keys agree, but the numbers of hidden objects differ": self.scope.uneven,
+            f"{_keys(by_cell[Cell.HEALING])} still being copied": by_cell[Cell.HEALING],
+            "the visible keys match, but the numbers of hidden objects differ": self.scope.uneven,
         }
         return [words for words, holds in found.items() if holds]
 
 
 def _keys(count: int) -> str:
-    return f"{count:,} key{'' if count == 1 else 's'}"
+    return counted(count, "key")
 
 
 def compare(readings: Sequence[Reading]) -> Report:

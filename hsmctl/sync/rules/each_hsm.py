@@ -31,7 +31,7 @@ class Listing(NamedTuple):
 def contradiction(whole: Listing, hsms: Sequence[Listing]) -> str:
     """Why the listings of the HSMs cannot be believed; empty if they can."""
     if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(whole.serials):
-        return "the serial numbers of the single HSMs are not those of the cluster"
+        return "the serial numbers of the individual HSMs do not match the cluster's"
     for hsm in hsms:
         for reference in hsm.keys.keys() - whole.keys.keys():
             return f"{_named(hsm.keys[reference])} is not in the listing of the cluster"
@@ -40,9 +40,9 @@ def contradiction(whole: Listing, hsms: Sequence[Listing]) -> str:
         if not copies or key.coverage != (FULL if len(copies) == len(hsms) else INCONSISTENT):
             return f"{_named(key)} has the coverage {key.coverage}, but {len(copies)} of {len(hsms)} HSMs list it"
         if key.differing and len({as_key(each) for each in copies}) == 1:
-            return f"{_named(key)} differs in {', '.join(key.differing)}, but the single HSMs do not show where"
+            return f"{_named(key)} differs in {', '.join(key.differing)}, but the individual HSMs do not show where"
         if not key.differing and any(each.label != key.label for each in copies):
-            return f"{_named(key)} has another label on a single HSM"
+            return f"{_named(key)} has a different label on an individual HSM"
     return ""
 
 

@@ -95,7 +95,7 @@ def _missing(key: ReportedKey, where: KeyLocation, evidence: ClusterEvidence) ->
     if material := _differing_value(key):
         says += f", and its {material} differs"
     waits = not where.settled and not deleted
-    found = _about(key, evidence, says + ("; it may still be being copied" if waits else ""), EvidenceSeverity.DRIFT)
+    found = _about(key, evidence, says + ("; AWS may still be copying it" if waits else ""), EvidenceSeverity.DRIFT)
     reached = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
     listed = Clue("The key is not on every HSM", f'Its cluster-coverage is "{key.coverage}". {reached}', _CLI)
     wait = NextStep(StepAction.WAIT, "Wait 15 minutes", "AWS copies keys in the background.", done=where.settled)
@@ -116,24 +116,26 @@ def _missing(key: ReportedKey, where: KeyLocation, evidence: ClusterEvidence) ->
 def _conclusion(where: KeyLocation, evidence: ClusterEvidence) -> Clue:
     source, others = "inferred", f" {some_hsms(where.candidates)} may lack it too." if where.candidates else ""
     if where.certainty is Certainty.CERTAIN:
-        says = f"Counts and listing have not changed for 15 minutes and allow no other reading.{others}"
+        says = f"The key counts have been stable for 15 minutes and have no other explanation.{others}"
         return Clue(f"The key is missing on {some_hsms(where.hsms)}", says, source)
     if not evidence.sees_every_hsm:
         why = "An HSM is joining, leaving, degraded or not connected."
     elif not evidence.sees_every_key:
         why = "Keys of other crypto users were not listed and can change the counts (setting: crypto_users)."
     elif where.hsms:
-        why = "It is certain if a check in 15 minutes finds the same keys and only these counts explain them."
+        why = "Check again in 15 minutes to confirm it."
     else:
-        why = "Counts and logs fit more than one HSM."
-    title = f"The key is probably missing on {some_hsms(where.hsms)}" if where.hsms else "No HSM can be named"
+        why = "The key counts and logs match more than one HSM."
+    title = f"The key is probably missing on {some_hsms(where.hsms)}" if where.hsms else "The affected HSM is unknown"
     return Clue(title, f"AWS does not report which HSM lacks a key. {why}{others}", source)
 
 
 def _present(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | None:
     """The finding about a key that no HSM is known to lack. Counts and logs cannot locate these differences."""
     if material := _differing_value(key):
-        found = _about(key, evidence, f"has a different key value on some HSM ({material})", EvidenceSeverity.DRIFT)
+        found = _about(
+            key, evidence, f"has a different key value on at least one HSM ({material})", EvidenceSeverity.DRIFT
+        )
         return replace(
             found,
             cause="different",
@@ -223,4 +225,4 @@ def protecting_steps(cluster: str, reason: str, *wait: NextStep, held: bool = Fa
 def release_step(cluster: str) -> NextStep:
     """The last step for every key that differs."""
     command = f"hsmctl sync hold release {cluster} --reason 'keys are in sync again'"
-    return NextStep(StepAction.RELEASE, "Release the hold", "When a check has passed.", command)
+    return NextStep(StepAction.RELEASE, "Release the hold", "After a check has passed.", command)

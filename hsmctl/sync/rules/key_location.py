@@ -154,7 +154,11 @@ class KeyLocator:
         behind = [gap for gap in counts.gaps.values() if gap]
         if not behind:
             says = f"Each HSM had {counted(max(counts.counts.values()), 'key')} at {minute(counts.at)}."
-            return Clue("The counts are equal", f"{says} Counts arrive minutes late, and gaps can cancel.", source)
+            return Clue(
+                "The counts are equal",
+                f"{says} Metrics lag by minutes, and HSMs that lack different keys can have equal counts.",
+                source,
+            )
         says = f"Token keys: {odd_ones(counts.counts)}."
         if counts.before is not None:
             were = "were equal" if counts.at_once else "differed in another way"
@@ -180,7 +184,9 @@ class KeyLocator:
                     0, f"{OPCODES[entry.opcode].partition(':')[0].capitalize()} on {hsm_id} at {minute(entry.at)}."
                 )
             told += [f"The copy failed on {', '.join(sorted(logged.failed))}."] if logged.failed else []
-            yield Clue("Who logged the key", " ".join([*told, "Copies that AWS makes are not logged."]), source)
+            yield Clue(
+                "Audit log entries for the key", " ".join([*told, "Copies that AWS makes are not logged."]), source
+            )
         elif not self._evidence.logs:
             yield Clue("The audit logs were not read", "The key may have been deleted on some HSMs only.", source)
 

@@ -28,9 +28,9 @@ _ATTEMPTS = 5
 """Failed logins that lock a user (user guide, cloudhsm_cli-login)."""
 _WORDS = {
     Trouble.ROLE: "has different roles on the HSMs",
-    Trouble.COVERAGE: "is missing on some HSM",
+    Trouble.COVERAGE: "is missing on at least one HSM",
     Trouble.LOCKED: "is locked",
-    Trouble.LOCKED_SOMEWHERE: "is locked on some HSM",
+    Trouble.LOCKED_SOMEWHERE: "is locked on at least one HSM",
     Trouble.MFA: "has different MFA settings on the HSMs",
     Trouble.QUORUM: "has different quorum registrations on the HSMs",
     Trouble.UNKNOWN: "was listed without its role, lock or coverage",
@@ -67,7 +67,9 @@ def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedC
     hsms, since, clues = _located(user, evidence, changes)
     says = " and ".join(_WORDS[each] for each in troubles)
     if hsms:
-        says = says.replace(" on some HSM", f", probably on {some_hsms(hsms)}", 1)
+        says = says.replace(
+            " on at least one HSM", f", probably on {some_hsms(hsms)} ({len(hsms)} of {len(evidence.active)})", 1
+        )
     steps = tuple(_repairs(user, evidence.cluster_id)) if known else ()
     effect = "Its logins can fail." if Trouble.LOCKED not in troubles else "It cannot log in."
     if troubles == (Trouble.QUORUM,):
@@ -142,12 +144,10 @@ def _repairs(user: HsmUser, cluster_id: str) -> Iterator[NextStep]:
     elif troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}:
         command = f"hsmctl user unlock {name} --cluster {cluster_id}"
         yield NextStep(
-            StepAction.REPAIR, "Unlock the user", "An admin sets its password; it may be the old one.", command
+            StepAction.REPAIR, "Unlock the user", "An admin sets its password; the old one can be reused.", command
         )
     elif troubles == {Trouble.QUORUM}:
         command = f"hsmctl quorum register {name} --cluster {cluster_id} --key {name}.pem"
-        yield NextStep(
-            StepAction.REPAIR, "Register the user again", "With the file of the user's private key.", command
-        )
+        yield NextStep(StepAction.REPAIR, "Register the user again", "You need the user's private key file.", command)
     else:
         yield NextStep(StepAction.REPAIR, "Repair the user", "An admin makes it the same on every HSM.", repair)
