@@ -171,7 +171,7 @@ class ContextSession:
         As in `sync check`, so is the lab, and a context with tokens is checked by asking each token.
         """
         context = self.connection.context
-        return not self.lab and not context.tokens and bool(context.clients or context.clusters)
+        return not context.tokens and bool(context.clients or context.clusters)
 
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check the cluster with these options, or as before; results are published as they arrive.

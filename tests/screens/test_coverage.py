@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hsmctl.screens.state.check_arguments import check_options
 from support.screens.stage import NEVER, opened, staged
-from support.world import HSMS, World
+from support.world import HSMS, World, lab_context
 
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
@@ -99,6 +99,19 @@ async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> No
         await stage.sees("Single HSMs were not read")
         await stage.press("v")
         await stage.sees("? Key sync")
+
+
+async def test_the_lab_is_checked_as_a_real_cluster_until_its_own_way_is_asked_for() -> None:
+    async with opened(world(), replace(lab_context(), clients=PROD.clients), (120, 40)) as stage:
+        await stage.press("s")
+        await stage.sees("Checked 5 keys as crypto_user through app1", "Per HSM")
+        await stage.press("7")
+        await stage.enter("check --via lab-node")
+        await stage.sees("Key matrix", "which only the lab allows", "No differences found in 5 keys on 3 HSMs")
+        await stage.press("c")
+        await stage.sees("Key matrix")
+        await stage.enter("check --via login")
+        await stage.sees("Per HSM")
 
 
 @pytest.mark.parametrize(
