@@ -166,6 +166,7 @@ class NetScreen(ClusterBaseScreen):
         self._path_panel = Panel("Path", self._path, note="from the AWS configuration", id="path")
         self._cause_panel = Panel("Notes", self.detail, id="cause")
         self._targets_panel = Panel("HSMs", self._targets, id="targets")
+        self._explained = Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
 
     @property
     def data_time(self) -> datetime | None:
@@ -193,8 +194,7 @@ class NetScreen(ClusterBaseScreen):
     def body(self) -> ComposeResult:
         """The verdict, clients by HSMs, one path, and its cause and fix beside the client's other paths."""
         self.list_panel.entitle("Clients and HSMs")
-        yield from (self.verdict, self.list_panel, self._path_panel)
-        yield Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
+        yield from (self.verdict, self.list_panel, self._path_panel, self._explained)
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the rows only if they are filtered, or too many to be seen at once."""
@@ -310,10 +310,12 @@ class NetScreen(ClusterBaseScreen):
         self._verdict = known.verdict(zones) if known.pairs else None
         self.matrix.show(known.ways, client_columns(known, zones, self._hsm, size.width - 2))
         self.set_class(not known.pairs, "-empty")
-        self.set_class(all(known.mark(pair).tone is Tone.GOOD for pair in known.pairs), "-quiet")
+        quiet, tall = all(known.mark(pair).tone is Tone.GOOD for pair in known.pairs), size.height >= 36
+        self.set_class(quiet, "-quiet")
         hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in known.pairs), default=0)
-        most = size.height // 2 - 2 if self.has_class("-quiet") or self.has_class("-tall") else size.height // 4 - 1
-        self._path_panel.styles.height = min(hops + 3, most)
+        most = size.height // 2 - 2 if tall else size.height // 4 - 1
+        self._explained.display = bool(known.pairs) and (tall or not quiet)
+        self._path_panel.styles.height = min(hops + 3, most) if self._explained.display else "1fr"
         self.verdict.update()
         self.update_header()
 

@@ -54,6 +54,8 @@ _FAULTS = {
     FindingCode.CROSS_ACCOUNT_OPAQUE: "in another account",
 }
 """Words for the codes that do not read well without their prefix."""
+_LOW = 8
+"""Height up to which only the key line names the key that copies the fix."""
 _MARGIN = 8
 """Width of the labels Cause, Fix and Test."""
 
@@ -179,7 +181,7 @@ def cause_lines(known: Reachability, ways: ClientPaths, pair: PairResult, room: 
     for finding in deciding:
         blocks.append(_labelled("Cause", _sentence(finding), TextRole.STRONG, room.width))
         blocks.append(_fix(finding.fix, room.width))
-        if finding is pair.primary and finding.fix:
+        if finding is pair.primary and finding.fix and room.height > _LOW:
             blocks.append(
                 [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(ways, pair), TextRole.MUTED))]
             )

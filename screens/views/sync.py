@@ -150,7 +150,10 @@ class SyncScreen(ClusterBaseScreen):
         if made_from != self._shown:
             self._shown, self._counts = made_from, check.coverage.hsms if check.coverage else ()
             self._logs = sync_coverage.key_logs(check.coverage) if check.coverage else {}
+            before = self._finding(first=True)
             self._fill()
+            if before is None and self._finding(first=True):
+                self.rows.cursor = 0
         counted_at = max((each.at for each in self._counts if each.at), default=None)
         self._hsms_panel.note(f"CloudWatch, {counted_at:%H:%M} UTC" if counted_at else "")
         self._hsms.draw(self._hsm_lines)
