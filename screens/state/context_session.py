@@ -307,6 +307,8 @@ class ContextSession:
         check = self.fleet.check(cluster)
         if cluster.state not in RUNNING_STATES or check.running:
             return False
+        if any(run.running and run.plan.noun == "cluster up" for run in self.fleet.runs):
+            return False  # the crypto user may not exist yet
         if check.login_refused or self._outdated(cluster.cluster_id):
             return self._outdated(cluster.cluster_id)
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY

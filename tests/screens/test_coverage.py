@@ -64,7 +64,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
     del made.consoles.cluster.users[HSMS[0]]["app_user"]
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
-        await stage.sees_line("NOT IN SYNC", "User app_user is missing on some HSM (and 1 more problem)")
+        await stage.sees_line("NOT IN SYNC", "User app_user is missing on at least one HSM (and 1 more problem)")
         await stage.sees("hsmctl user repair app_user")
         await stage.press("down")
         await stage.sees(f"The key is probably missing on {HSMS[1]}", "inferred", "Do not delete or recreate")
@@ -117,7 +117,7 @@ async def test_the_lab_is_checked_as_a_real_cluster_until_its_own_way_is_asked_f
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("--via lab-node", "only the HSMs of a lab"),
+        ("--via lab-node", "only the lab's HSMs"),
         ("--via nothing", "'nothing' is not one of"),
         ("--deep", "cannot be read one by one"),
         ("--client nobody", "no such client host"),
