@@ -49,7 +49,7 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
     """The name of a choice and its meaning. Another command's option of the same name may mean something else."""
     known = _NAMES.get(field.name, {})
     if not value:
-        return "Default", ""
+        return "Default", field.usual if field.name == "mode" else ""
     fits = field.name != "purpose" or known.keys() >= set(field.choices)
     return known.get(value, (value, "")) if fits else (value, "")
 
@@ -81,7 +81,7 @@ def with_context(form: Form, context: Context) -> Form:
         **dict.fromkeys(("aws_root", "manufacturer_root"), bool(context.hardware_roots)),
         **dict.fromkeys(("ca_key", "ca_cert", "ca_key_out", "signed_cert", "trust_anchor"), lab),
     }
-    usual = {"subnets": "subnet IDs, one in each AZ"}
+    usual = {"subnets": "subnet IDs, one in each AZ", "mode": "FIPS for a new cluster"}
     fields = (
         replace(each, rare=True, usual="as the context says")
         if supplied.get(each.name)

@@ -14,11 +14,11 @@ from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.panel import Panel
+from rich.text import Text
 from textual import on, work
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup
-from textual.content import Content
 from textual.events import Key
 from textual.message import Message
 from textual.widgets import Button, Input, Select, Static
@@ -288,7 +288,7 @@ class LabPanel(Panel):
 
 
 def _select(names: Mapping[str, str], value: str | None) -> Select[str]:
-    options = [(Content(printable(name)), each) for each, name in names.items()]
+    options = [(Text(printable(name)), each) for each, name in names.items()]  # typing finds Text, but not Content
     first = Select.NULL if value is None else value
     return Select(options, prompt="Choose", value=first, allow_blank=value is None, compact=True)
 

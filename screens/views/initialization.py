@@ -23,6 +23,7 @@ from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen, Description
 from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, exposure_lines, step_lines, summary
 from hsmctl.screens.views.plan_change import confirm_and_resume
+from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading
@@ -189,6 +190,8 @@ class InitializationScreen(BaseScreen):
             self.action_describe()
         elif progress.current is None:
             self.hsmctl_app.go(OVERVIEW.name, self.cluster)
+        elif why := why_unavailable(PROCEED, self):
+            self.warn(f"Changes are not possible: {why}")
         elif single := self._single_step:
             self.call_later(self.action_run, single)
         else:
@@ -343,7 +346,7 @@ class InitializationScreen(BaseScreen):
         progress, names = self._progress, "  ".join(f":{name}" for name in TEXTS[stage].commands)
         alone: Spans = ((" This step alone  ", TextRole.MUTED), (names, TextRole.ACCENT))
         if self._under_way:
-            return [(), ((" Progress is saved after every step. It goes on if you leave this view.", TextRole.MUTED),)]
+            return [(), ((" Each step is saved. You can leave this view.", TextRole.MUTED),)]
         if progress.current is None:
             keys = (*keycap("enter", "Open the cluster"), *keycap("3", "Keys"))
         elif single := self._single_step:

@@ -189,7 +189,8 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
         "Passwords": "in the lab's folder" if lab else "as in the context" if "admin" in context.passwords else "",
     }
     for name, value, fix in needed:
-        yield from _checked(sign(Mark.REPORTED if value else Mark.BAD), name, value or f"To fix: {fix}", width)
+        said = value or f"To fix: {fix}".replace("context.NAME", f"context.{context.name or 'NAME'}")
+        yield from _checked(sign(Mark.REPORTED if value else Mark.BAD), name, said, width)
     for name, value in asked.items():
         yield from _checked(sign(Mark.REPORTED) if value else TO_DO, name, value or "the form asks", width)
 

@@ -81,6 +81,9 @@ async def confirm_and_apply(
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
+    if plan and not (plan.steps or plan.unmet):
+        screen.notify("Nothing to change")
+        return True
     confirmed = None
     if plan:
         cluster = screen.session.fleet.cluster(plan.cluster_id) if plan.cluster_id else None

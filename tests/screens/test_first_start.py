@@ -72,11 +72,11 @@ async def test_a_file_that_appears_meanwhile_stays_and_escape_goes_on_without_sa
     async with _started(tmp_path, World()) as stage:
         (tmp_path / "new").mkdir()
         (tmp_path / "new/config.toml").write_text("# mine")
-        await stage.pilot.press("down", "ctrl+j")
+        await stage.pilot.press("down", "tab", "enter", *"eu-west-2", "enter", "ctrl+j")
         await stage.sees("overwritten")
         await stage.pilot.press("escape")
     assert (tmp_path / "new/config.toml").read_text() == "# mine"
-    assert stage.app.return_value == {"profile": "prod [eu]", "region": "eu-central-1"}
+    assert stage.app.return_value == {"profile": "prod [eu]", "region": "eu-west-2"}
 
 
 def test_a_profile_that_may_prompt_is_known_also_by_its_source(tmp_path: Path) -> None:
