@@ -171,7 +171,9 @@ def _precondition_lines(each: PreconditionRow, *, wide: bool) -> Iterator[str]:
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} Done: {change.title}"
     for name, value in change.found.items():
-        yield f"  {name.replace('_', ' ')}  {value}"
+        if value and not (name == "cluster_id" and value in change.title):
+            words = [word for word in name.split("_") if not word.isdecimal()]
+            yield f"  {' '.join(words)}  {value}"
     if change.next:
         yield f"next: {change.next}"
 

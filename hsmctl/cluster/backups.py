@@ -138,9 +138,8 @@ class Backups(Service):
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
         step = replace(step, preconditions=(self._deletable(backup),))
-        return self._plan(
-            f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=("it can be restored for 7 days",)
-        )
+        grace = f"the deletion is permanent after 7 days; until then: hsmctl backup restore {backup.backup_id}"
+        return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(grace,))
 
     def plan_restore(self, backup: Backup) -> Plan:
         """Cancel the backup's pending deletion."""

@@ -158,7 +158,7 @@ class ChangePreconditions(Service):
                 self._check_key_store(inputs.cluster_id)
             check_may_touch(name, key_store=None)
         except Denied as error:
-            return replace(found, holds=False, why=error.why, fix=error.hint)
+            return replace(found, holds=False, problem=f"{name} cannot be changed", why=error.why, fix=error.hint)
         return found
 
     def _check_key_store(self, cluster_id: str) -> None:
@@ -185,7 +185,7 @@ def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> P
     try:
         check_enough_left(console.users(), values, name)
     except Conflict as error:
-        return replace(precondition, what=what, holds=False, why=f"{error.what}: {error.why}", fix=error.hint)
+        return replace(precondition, what=what, holds=False, problem=error.what, why=error.why, fix=error.hint)
     return replace(precondition, what=what, holds=True)
 
 
@@ -196,12 +196,9 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
     return replace(
         precondition,
         what=f"a bundle file for {counted(needed, 'approval')} is given" if needed else "no approval is needed",
+        problem=f"{counted(needed, 'approval')} needed, no bundle file given",
         holds=not needed or bool(bundle),
-        why=bundle
-        if needed and bundle
-        else f"{counted(needed, 'approval')} needed, no bundle file given"
-        if needed
-        else "",
+        why=bundle if needed else "",
         fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
     )
 
@@ -215,6 +212,7 @@ def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole
     return replace(
         precondition,
         what=f"{console.host} is connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
+        problem=f"{console.host} is not connected to all {len(cluster.active_hsms)} ACTIVE HSMs",
         holds=seen >= len(cluster.active_hsms),
         why=why or f"connected to {seen}",
         fix=f"hsmctl net probe --client {shell_word(console.host)}; hsmctl client check {shell_word(console.host)}",
@@ -235,6 +233,7 @@ def _configured(precondition: Precondition, cluster: Cluster, console: CliConsol
     return replace(
         precondition,
         what=f"the configuration on {console.host} matches the cluster's HSMs",
+        problem=f"the configuration on {console.host} does not match the cluster's HSMs",
         holds=not stale and not lacking,
         why="; ".join(filter(None, said)) or f"{len(have)} addresses",
         fix=f"hsmctl client configure {shell_word(console.host)}",
@@ -247,9 +246,10 @@ def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Pre
     return replace(
         precondition,
         what="no HSM is being added or removed",
+        problem="an HSM is being added or removed",
         holds=not moving,
         why=", ".join(moving),
-        fix=f"wait: hsmctl hsm list {cluster.cluster_id}",
+        fix=f"hsmctl hsm wait {cluster.cluster_id}",
     )
 
 

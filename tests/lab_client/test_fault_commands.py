@@ -15,13 +15,13 @@ from hsmctl.lab_client.values import LabFault
 def test_a_fault_is_injected_listed_and_cleared() -> None:
     world = World()
     injected = hsmctl(world, "lab", "fault", "inject", "key-missing", "--hsm", HSMS[1], "--key", "kek", "--heal", "5m")
-    assert injected.out == f"▲ key-missing {HSMS[1]} kek: hsmctl lab fault clear f1\n"
+    assert injected.out == f"▲ Injected key-missing {HSMS[1]} kek. To clear it: hsmctl lab fault clear f1\n"
     listed = hsmctl(world, "lab", "fault", "list").out.splitlines()
     assert listed[1].split()[:5] == ["▲", "f1", "key-missing", HSMS[1], "kek"]
     assert "hsm key" in next(line for line in listed if line.startswith("key-different"))
     assert hsmctl(world, "lab", "fault", "list", "-o", "name").out == "f1\n"
     cleared = hsmctl(world, "lab", "fault", "clear", "f1")
-    assert (cleared.code, cleared.out) == (ExitCode.OK, f"✓ key-missing {HSMS[1]} kek is cleared\n")
+    assert (cleared.code, cleared.out) == (ExitCode.OK, f"✓ Cleared key-missing {HSMS[1]} kek\n")
     assert hsmctl(world, "lab", "fault", "clear", "--all").err == "no active faults\n"
 
 
@@ -34,7 +34,7 @@ def test_the_regions_fault_takes_the_option_every_command_has() -> None:
 def test_the_network_breaks_by_short_names() -> None:
     world = World()
     ran = hsmctl(world, "lab", "fault", "net", "acl", "--hsm", HSMS[0])
-    assert ran.out == f"▲ net-acl {HSMS[0]}: hsmctl lab fault clear f1\n"
+    assert ran.out == f"▲ Injected net-acl {HSMS[0]}. To clear it: hsmctl lab fault clear f1\n"
     hsmctl(world, "lab", "fault", "net", "net-tunnels", "--heal", "10m")
     assert [fault.name for fault in world.faults.known] == ["net-acl", "net-tunnels"]
     assert hsmctl(world, "lab", "fault", "net", "node-down").code == ExitCode.USAGE
@@ -43,7 +43,7 @@ def test_the_network_breaks_by_short_names() -> None:
 def test_one_time_faults_need_no_clearing() -> None:
     world = World()
     assert hsmctl(world, "lab", "fault", "inject", "hsm-moved", "--hsm", HSMS[0]).out.endswith(
-        ": one-time event, nothing to clear\n"
+        ". It is a one-time event\n"
     )
     assert world.faults.known == []
 

@@ -65,13 +65,13 @@ def test_a_blocked_path_is_drawn_hop_by_hop_with_cause_and_fix() -> None:
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", snapshot_file("transit-zone"))
     assert ran.code == ExitCode.NO
     lines = ran.out.splitlines()
-    assert lines[0] == "× 1 of 3 pairs blocked, 2 reachable"
+    assert lines[0] == "× 1 of 3 paths blocked, 2 reachable"
     assert "eni-c         tcp/2223 IPv4  ✓  ✓  ×" in lines
     [title] = [line for line in lines if line.startswith("eni-c → hsm-3   tcp/2223  IPv4")]
     assert title.endswith("× BLOCKED")
     assert len(title) == 100
-    assert " there ✓ eni-c ─ ✓ sg-c ─ ✓ acl-c ─ ✓ rtb-c →tgw-1" in ran.out
-    assert " back  ✓ hsm-3 ─ ✓ acl-h ─ ✓ rtb-h →tgw-1 ─ × tgw-1 TGW_AZ_NOT_ATTACHED" in ran.out
+    assert " request ✓ eni-c ─ ✓ sg-c ─ ✓ acl-c ─ ✓ rtb-c →tgw-1" in ran.out
+    assert " reply   ✓ hsm-3 ─ ✓ acl-h ─ ✓ rtb-h →tgw-1 ─ × tgw-1 TGW_AZ_NOT_ATTACHED" in ran.out
     assert "   fix  aws ec2 modify-transit-gateway-vpc-attachment --transit-gateway-attachment-id att-h" in ran.out
     assert "hsm-1   tcp" not in ran.out
 
@@ -124,7 +124,7 @@ def test_many_reachable_pairs_take_few_lines_and_keep_their_remarks(tmp_path: Pa
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "--no-color", terminal=True)
     lines = ran.out.splitlines()
     assert lines[0] == "✓ The AWS configuration lets eni-c reach 32 HSMs. To test it: hsmctl net probe"
-    assert "  MTU_RISK, 96 pairs: the path allows packets of at most 8500 bytes: if ICMP is" in lines
+    assert "  MTU_RISK, 96 paths: the path allows packets of at most 8500 bytes: if ICMP is" in lines
     assert max(map(len, lines)) <= 80
 
 

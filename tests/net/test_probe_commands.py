@@ -101,7 +101,7 @@ def test_a_probe_that_agrees_with_the_static_verdict_is_reachable(tmp_path: Path
     world, _ = prepared_world("transit")
     document = rows(world, tmp_path)
     assert document["data"]["exit"] == ExitCode.OK
-    assert document["data"]["says"] == "3 of 3 pairs reachable; 3 of 3 as the configuration predicts"
+    assert document["data"]["says"] == "3 of 3 paths reachable, as the configuration predicts"
     row = document["data"]["pairs"][0]
     assert (row["client"], row["answer"], row["p50"], row["p95"]) == ("app1", "open_tls_server", 0.002, 0.003)
 

@@ -100,7 +100,7 @@ def test_a_dual_stack_cluster_is_read_over_ipv6_behind_exec() -> None:
         hsmctl("client fix own")
         hsmctl("client check own", says="1 client configured")
         hsmctl("net explain --family 6", says="reach 2 HSMs")
-        hsmctl("net probe --client own", says="4 of 4 pairs reachable")
+        hsmctl("net probe --client own", says="4 of 4 paths reachable")
         hsmctl("key generate aes --label a")
         assert sorted(data(CHECK, "replicas[].address")) == sorted(addresses)
 

@@ -38,7 +38,7 @@ def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
     assert ran.code == ExitCode.OK
     assert ran.out == "✓ No problems in 1 cluster. Skipped users, quorum and trust anchors (add --host).\n"
     row = status(world(), "-o", "wide").out.splitlines()[3]
-    assert all(part in row for part in ("ACTIVE", "3/3 a1 b1 c1", "✓ 5", "✓ 4 h"))
+    assert all(part in row for part in ("ACTIVE", "3/3 a:1 b:1 c:1", "✓ 5", "✓ 4 h"))
 
 
 def test_the_worst_cluster_is_first_with_reason_and_next_step() -> None:

@@ -90,9 +90,9 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     )
     if isinstance(hold, Failed):
         return unreadable(base, hold)
-    if hold.value is None:
+    if (held := hold.value) is None:
         return replace(base, holds=True)
-    return replace(base, why=f"{hold.value.set_by} since {hold.value.set_at:%Y-%m-%d %H:%M}: {hold.value.reason}")
+    return replace(base, why=f"set by {held.set_by} on {held.set_at:%Y-%m-%d %H:%M} UTC ({held.reason})")
 
 
 def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[KeyStore]]) -> Precondition:
@@ -190,6 +190,7 @@ def ca_located(found: Outcome[str]) -> Precondition:
     base = Precondition(
         key=SafetyCheck.CUSTOMER_CA,
         what="the customer CA's certificate is available",
+        problem="the customer CA's certificate is not available",
         holds=False,
         grade=Grade.PROVED,
         fix=f"clients of a restored cluster need it, so {SET_CUSTOMER_CA}",

@@ -201,10 +201,10 @@ def new_fault(
     given = {"hsm": hsm, "key": key, "user": user, "region": region, "seconds": seconds}
     for parameter, value in given.items():
         if value is not None and parameter not in kind.takes:
-            raise UsageError(f"{name} does not take --{parameter}", kind.says, "hsmctl lab fault list")
+            raise UsageError(f"{name} does not take --{parameter}", hint="hsmctl lab fault list")
         must = parameter in kind.takes and parameter in (Parameter.HSM, Parameter.KEY) and not kind.anywhere
         if value is None and must:
-            raise UsageError(f"{name} needs --{parameter}", kind.says, "hsmctl lab fault list")
+            raise UsageError(f"{name} needs --{parameter}", hint=f"add --{parameter} {parameter.upper()}")
     if seconds is not None and seconds <= 0:
         raise UsageError(f"--seconds {seconds:g} is not allowed", "it must be more than 0", "--seconds 5")
     if Parameter.SECONDS in kind.takes:

@@ -184,13 +184,13 @@ def _about(row: FaultRow) -> str:
 
 
 def _one_line(row: FaultRow, _: Page) -> list[str]:
-    end = f"hsmctl lab fault clear {row.fault_id}" if row.fault_id else "one-time event, nothing to clear"
-    return [f"{Mark.ATTENTION.glyph} {row.name} {_about(row)}".rstrip() + f": {end}"]
+    end = f"To clear it: hsmctl lab fault clear {row.fault_id}" if row.fault_id else "It is a one-time event"
+    return [f"{Mark.ATTENTION.glyph} Injected {row.name} {_about(row)}".rstrip() + f". {end}"]
 
 
 def _cleared_lines(rows: Sequence[FaultRow], _: Page) -> Iterator[str]:
     for row in rows:
-        yield f"{Mark.REPORTED.glyph} {row.name} {_about(row)}".rstrip() + " is cleared"
+        yield f"{Mark.REPORTED.glyph} Cleared {row.name} {_about(row)}".rstrip()
 
 
 LIST: View[FaultList] = View(

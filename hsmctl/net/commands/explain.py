@@ -116,7 +116,7 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
         yield from draw_pairs(group, page.width, wide=page.wide)
     if hidden := [] if page.wide else groups[_MAX_DRAWN:]:
         yield ""
-        yield f"{counted(sum(map(len, hidden)), 'more pair')} not reachable: -o wide shows every path"
+        yield f"{counted(sum(map(len, hidden)), 'more path')} not reachable: -o wide shows them"
     if told := [] if page.wide else list(remarks(document.pairs, page.width)):
         yield ""
         yield from told

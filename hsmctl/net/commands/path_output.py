@@ -11,7 +11,7 @@ from hsmctl.base.text_format import counted, shortened
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetSeverity, NetVerdict, PairResult
 
-_INDENT = 7
+_INDENT = 9
 _SHORT_ID = 15
 """Length of an id at a hop without findings: `tgw-000…d583c34`."""
 _MAX_SIMILAR = 12
@@ -118,8 +118,8 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, *, wide: bool) -> Ite
     title = f"{row.called} → {row.hsm}   tcp/{row.port}  IPv{row.family}"
     verdict = f"{REACHES[row.verdict].glyph} {row.verdict.upper()}"
     yield f"{title}{' ' * max(3, columns - display_width(title) - display_width(verdict))}{verdict}"
-    yield from _path("there", row, row.there, columns, wide=wide)
-    yield from _path("back", row, row.back, columns, wide=wide)
+    yield from _path("request", row, row.there, columns, wide=wide)
+    yield from _path("reply", row, row.back, columns, wide=wide)
     deciding = row.deciding
     others = [found for found in row.findings if found not in deciding and (wide or found.code not in _REMARKS)]
     for found in (*deciding, *others):
@@ -143,7 +143,7 @@ def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
                 told[found.code] = first, number + 1
     for found, number in told.values():
         sign = Mark.ATTENTION.glyph if found.severity == NetSeverity.WARN else " "
-        text = f"{sign} {found.code}, {counted(number, 'pair')}: {found.sentence}"
+        text = f"{sign} {found.code}, {counted(number, 'path')}: {found.sentence}"
         yield from wrapped("", text.split(" "), width, indent=2)
 
 

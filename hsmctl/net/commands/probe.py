@@ -14,6 +14,7 @@ from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import REACHES, Mark
 from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
@@ -95,7 +96,9 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
     verdicts = [row.verdict for row in rows]
     compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
     agreeing = sum(row.agreement == Agreement.AGREES for row in compared)
-    told = f"; {agreeing} of {len(compared)} as the configuration predicts" if compared else ""
+    told = ", as the configuration predicts" if agreeing == len(rows) else ""
+    if agreeing < len(compared):
+        told = f"; {counted(len(compared) - agreeing, 'result')} not predicted by the configuration"
     return NetProbed(verdict=worst(verdicts), says=summary(verdicts) + told, exit=_exit(rows), pairs=rows)
 
 

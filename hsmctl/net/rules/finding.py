@@ -279,11 +279,11 @@ class PairResult:
 
 
 def summary(verdicts: Sequence[str]) -> str:
-    """`1 of 3 pairs blocked, 2 reachable`."""
+    """`1 of 3 paths blocked, 2 reachable`."""
     counts = Counter(map(str, verdicts))
     told = [f"{counts[verdict]:,} {verdict}" for verdict in WORST_FIRST if counts[verdict]]
     first, _, rest = told[0].partition(" ")
-    return ", ".join([f"{first} of {counted(len(verdicts), 'pair')} {rest}", *told[1:]])
+    return ", ".join([f"{first} of {counted(len(verdicts), 'path')} {rest}", *told[1:]])
 
 
 def make_finding(

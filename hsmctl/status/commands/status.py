@@ -48,6 +48,7 @@ _MAX_NAMED = 5
 GRACE_SECONDS = 0.5
 """Extra seconds to evaluate the answers that arrived in time."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
+_TITLES = {StatusTopic.REACH: "NETWORK"}
 _NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
 _KEYS_NOT_ASKED = "Skipped key values and attributes (run hsmctl sync check)"
 
@@ -145,7 +146,7 @@ class StatusShown:
 def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") -> StatusShown:
     """Convert the answers of the regions for output; `host` says whether client hosts were asked.
 
-    `options` are added to the commands that a sync check suggests.
+    `options` are added to the suggested commands.
     """
     rows = [(each.region, one) for each in results if isinstance(each.outcome, Ok) for one in each.outcome.value]
     order = list(StatusSeverity)
@@ -223,6 +224,8 @@ def _row(region: RegionReader, status: ClusterStatus, options: str) -> ClusterSt
 
 
 def _finding(each: StatusFinding, options: str) -> StatusFindingRow:
+    is_command = each.fix.startswith("hsmctl ") and not {",", ";"} & set(each.fix)
+    fix = f"{each.fix} {options}".strip() if is_command or (each.details and each.details.steps) else each.fix
     row = StatusFindingRow(
         topic=each.topic,
         about=each.about or None,
@@ -231,14 +234,11 @@ def _finding(each: StatusFinding, options: str) -> StatusFindingRow:
         says=each.says,
         grade=each.grade,
         at=each.at,
-        way_out=each.fix or None,
+        way_out=fix or None,
     )
     if (found := each.details) is None:
         return row
-    fix = f"{each.fix} {options}".strip() if found.steps else row.way_out
-    return replace(
-        row, way_out=fix, hsms=found.hsms, certainty=found.certainty, since=found.since, effect=found.effect or None
-    )
+    return replace(row, hsms=found.hsms, certainty=found.certainty, since=found.since, effect=found.effect or None)
 
 
 def _finding_symbol(row: StatusFindingRow) -> Mark:
@@ -289,7 +289,7 @@ def _clusters(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
         Column(title="REGION", cell=lambda row: row.region, wide=len({row.region for row in rows}) < 2),
         Column(title="STATE", cell=_state),
         Column(title="HSMS", cell=_hsms),
-        *(Column(title=topic.upper(), cell=_cell(topic)) for topic in _TOPIC_COLUMNS),
+        *(Column(title=_TITLES.get(topic, topic.upper()), cell=_cell(topic)) for topic in _TOPIC_COLUMNS),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
@@ -299,8 +299,8 @@ def _state(row: ClusterStatusRow) -> str:
 
 
 def _hsms(row: ClusterStatusRow) -> str:
-    """Active and all HSMs, then active HSMs per zone by the zone's last letter: `3/3 a1 b1 c1`."""
-    zones = [f"{zone[-1:]}{count}" for zone, count in row.zones.items()]
+    """Active and all HSMs, then active HSMs per zone by the zone's last letter: `3/3 a:1 b:1 c:1`."""
+    zones = [f"{zone[-1:]}:{count}" for zone, count in row.zones.items()]
     return " ".join([f"{row.hsms_active}/{row.hsms_total}", *zones])
 
 
