@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from hsmctl.screens.views.plan_change import plan_and_apply
 from support.screens.stage import Stage, opened, staged
-from support.world import CLUSTER, World, three_hsms
+from support.world import CLUSTER, World, lab_context, three_hsms
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.change.rules.plan import Step
@@ -119,6 +120,16 @@ async def test_an_interrupted_cluster_is_found_again_and_another_one_can_begin(t
         await stage.misses("ring up orders")
         await stage.pilot.press("plus")
         await stage.sees("cluster up NAME")
+
+
+async def test_a_read_only_context_and_a_plan_without_steps_say_why_nothing_happens() -> None:
+    async with opened(_unclaimed(), replace(lab_context(), read_only=True), size=(120, 40)) as stage:
+        await stage.press("I")
+        await stage.sees("●  4 Verify hardware")
+        await stage.pilot.press("enter")
+        await stage.sees("the context is read-only")
+        plan_and_apply(stage.app.current_screen, lambda: stage.app.session.connection.plan(NOUN, "bring up", None, ()))
+        await stage.sees("Nothing to change")
 
 
 async def _step(stage: Stage, title: str) -> None:
