@@ -361,7 +361,7 @@ class KeyScreen(ClusterBaseScreen):
         counts = [(mark, word, sum(rows.marks[each] for each in marks)) for mark, word, marks in _COUNTS]
         (_, _, failed), (_, _, warned), (_, _, unchecked), _ = counts
         if rows.differing:
-            verdict = Mark.BAD, "not in sync", f"{counted(rows.differing, 'key')} not the same on every HSM"
+            verdict = Mark.BAD, "not in sync", f"The HSMs differ in {counted(rows.differing, 'key')}"
         elif failed or warned:
             says = f"{counted(failed + warned, 'key')} did not pass the rules for keys"
             verdict = Mark.BAD if failed else Mark.ATTENTION, "lint", says

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
+from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size
@@ -12,13 +13,11 @@ from textual.geometry import Size
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.connection import Connection
-from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
-from hsmctl.status.timeline import Timelines
+from hsmctl.status.rules.timeline import Importance, Timeline, TimelineEvent
 
 BACK = timedelta(days=1)
 SECONDS = 20.0
 """Time limit for the sources, in seconds."""
-_SOURCES = {EventSource.NETWORK: "CloudTrail", EventSource.CLOUDTRAIL: "CloudTrail", EventSource.JOURNAL: "hsmctl"}
 _WHO = 12
 
 
@@ -29,7 +28,7 @@ def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
         HsmctlError: the cluster cannot be read.
     """
     now = connection.clock.now()
-    return connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
+    return read_events(connection, cluster_id, now - BACK, now, SECONDS)
 
 
 def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -> Iterator[Spans]:
@@ -37,7 +36,7 @@ def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -
     if isinstance(timeline, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {timeline}", TextRole.PLAIN)
         return
-    if unread := dict.fromkeys(_source(each.source) for each in timeline.unread):
+    if unread := dict.fromkeys(SOURCES[each.source] for each in timeline.unread):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(unread)}; 8 shows why", TextRole.PLAIN)
     shown = [each for each in timeline.happenings if each.weight in (Importance.ALARM, Importance.CHANGE)]
     if not shown and not unread:
@@ -45,17 +44,13 @@ def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -
     for each in reversed(shown[-max(1, room.height) :]):
         left = (f" {each.at:%H:%M} ", TextRole.MUTED), _sign(each), (f" {_what(each, cluster_id)}", TextRole.PLAIN)
         who = fit_spans(((each.who.rpartition("/")[2], TextRole.PLAIN),), _WHO)
-        yield apart(left, (*who, (f" {_source(each.source):<10}", TextRole.MUTED)), room.width)
-
-
-def _source(source: EventSource) -> str:
-    return _SOURCES.get(source, source)
+        yield apart(left, (*who, (f" {SOURCES[each.source]:<10}", TextRole.MUTED)), room.width)
 
 
 def _sign(event: TimelineEvent) -> tuple[str, TextRole]:
-    return sign(Mark.BAD) if event.failed else sign(Mark.ATTENTION) if event.weight is Importance.ALARM else SPACE
+    return sign(mark) if (mark := event_mark(event)) else SPACE
 
 
 def _what(event: TimelineEvent, cluster_id: str) -> str:
     about = [name for name in event.on if name != cluster_id and name not in event.says]
-    return event.says.replace(cluster_id, "this cluster") + (f"  {about[0]}" if len(about) == 1 else "")
+    return event_title(event).replace(cluster_id, "this cluster") + (f"  {about[0]}" if len(about) == 1 else "")
