@@ -110,7 +110,7 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.pilot.press("ctrl+j")
         await stage.sees("✓ seen on 3 replicas", "brand-new")
         await stage.pilot.press("escape")
-        await stage.sees("6 objects as crypto_user", "brand-new")
+        await stage.sees("6 secret keys", "brand-new")
 
 
 async def test_the_choices_follow_the_cluster_and_the_type() -> None:
