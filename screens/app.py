@@ -36,7 +36,6 @@ from hsmctl.screens.widgets.command_palette import CommandProvider
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 from textual import on
 from textual.command import Provider
-from textual.events import Event, Key, Paste
 from textual.screen import Screen
 from textual.signal import Signal
 
@@ -153,12 +152,6 @@ class HsmctlApp(BaseApp[None]):
         self._last = None
         if isinstance(self.screen, FleetScreen):
             self.screen.move(self.sessions)
-
-    async def on_event(self, event: Event) -> None:
-        """Stay on the first screen once the user has begun to type."""
-        if isinstance(event, Key | Paste):
-            self._start_on = ""
-        await super().on_event(event)
 
     def start_timer(self) -> None:
         """Start to refresh at the interval, or restart."""
@@ -425,11 +418,12 @@ class HsmctlApp(BaseApp[None]):
         return screen
 
     def _open_first_screen(self, _: object) -> None:
-        """Open the only cluster as soon as it is known, unless the user has begun to type."""
+        """Open the only cluster as soon as it is known, unless the user is going elsewhere."""
         clusters = self.sessions.fleet.clusters
         if self._start_on and clusters is not None:
             noun, self._start_on = self._start_on, ""
-            if len(clusters) == 1 and not self.sessions.many and len(self.screen_stack) == 1:
+            leaving = self.current_screen.query("CommandLine, FilterLine") or self.current_screen.leaves_later
+            if len(clusters) == 1 and not self.sessions.many and len(self.screen_stack) == 1 and not leaving:
                 self.go(noun, clusters[0])
                 self._last = None
 

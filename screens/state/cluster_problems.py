@@ -19,7 +19,7 @@ from hsmctl.base.evidence import Failed, Grade
 from hsmctl.base.marks import CELLS, GRADES, VERDICTS, Mark
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.status import ClusterStatus, follows_from_network
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by
 from hsmctl.sync.rules.cluster_evidence import EvidenceKind
 
@@ -192,7 +192,10 @@ def _of_coverage(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
 
         held = cluster.cluster_id in fleet.holds
         report = replace(report, findings=tuple(each.with_hold(held=held) for each in report.findings))
-        yield from (_of_finding(each, each.says, cluster) for each in of_coverage(cluster, report) if each.details)
+        told = fleet.statuses.get(cluster.cluster_id)
+        for each in of_coverage(cluster, report):
+            if each.details and not (told and told.facts and follows_from_network(each, told.facts)):
+                yield _of_finding(each, each.says, cluster)
 
 
 def _of_standing(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:

@@ -234,6 +234,11 @@ class BaseScreen(Screen[None]):
         return any(worker.node is self and not worker.is_finished for worker in self.workers)
 
     @property
+    def leaves_later(self) -> bool:
+        """Whether another screen was asked for, which opens once the clusters are known."""
+        return self._later is not None
+
+    @property
     def reloads_by_itself(self) -> bool:
         """Whether `reload` is called at the interval, and not only after a change."""
         return True

@@ -76,7 +76,7 @@ def result_age(check: SyncCheck, now: datetime) -> str:
 def result_words(check: SyncCheck) -> str:
     """Return the result in two or three words."""
     if check.coverage is not None and check.judgement is None:
-        return str(check.coverage.verdict)
+        return "no differences" if check.coverage.verdict == _NO_DIFFERENCE else str(check.coverage.verdict)
     if check.judgement is None:
         answered = len(check.replicas) - len(check.waiting_for)
         if check.running:
@@ -93,7 +93,7 @@ def result_words(check: SyncCheck) -> str:
     if not check.complete:
         return f"{len(report.readings)} of {len(check.replicas)} read"
     if report.verdict == _NO_DIFFERENCE:
-        return "no difference seen" if report.scope.full else "visible keys agree"
+        return "no differences" if report.scope.full else "visible keys agree"
     return str(report.verdict)
 
 

@@ -27,7 +27,7 @@ async def test_a_healthy_cluster_asks_for_no_attention() -> None:
     async with opened() as stage:
         await stage.sees("No problems found in 1 cluster")
         await stage.misses("ATTENTION")
-        await stage.sees_line("lab", "ACTIVE", "3/3", "no difference seen")
+        await stage.sees_line("lab", "ACTIVE", "3/3", "no differences")
         await stage.sees(*HSMS)
 
 
@@ -154,7 +154,7 @@ async def test_a_failed_refresh_blanks_nothing() -> None:
         world.clock.sleep(42)
         await stage.press("r")
         await stage.sees("DescribeClusters: throttled")
-        await stage.sees_line("ACTIVE", "no difference seen")
+        await stage.sees_line("ACTIVE", "no differences")
         await stage.sees_line("42 s")
 
 
@@ -174,7 +174,7 @@ async def test_only_a_lab_is_checked_without_being_asked() -> None:
         await stage.sees_line("ACTIVE", "not checked")
         await stage.sees_line("read-only")
         await stage.press("c")
-        await stage.sees_line("ACTIVE", "no difference seen")
+        await stage.sees_line("ACTIVE", "no differences")
 
 
 async def test_a_context_without_tokens_says_how_to_name_one() -> None:
@@ -191,7 +191,7 @@ async def test_a_refused_password_is_not_tried_again_by_itself() -> None:
         assert stage.app.session.due_checks() == ()
         world.tokens.errors.clear()
         await stage.press("c")
-        await stage.sees_line("ACTIVE", "no difference seen")
+        await stage.sees_line("ACTIVE", "no differences")
 
 
 async def test_a_lab_check_is_due_again_after_a_minute_or_when_hsms_changed() -> None:

@@ -33,7 +33,7 @@ async def test_signs_say_it_without_colour(monkeypatch: pytest.MonkeyPatch, no_c
     world = World()
     world.plane.held = {CLUSTER: replace(three_hsms(), tags={"Name": "鍵"})}
     async with staged(world.hsmctl(), theme="ansi-dark") as stage:
-        await stage.sees_line("✓ 鍵", "ACTIVE", "no difference seen")
+        await stage.sees_line("✓ 鍵", "ACTIVE", "no differences")
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])

@@ -121,7 +121,7 @@ async def test_nobody_is_accused_who_was_asked_only_once() -> None:
     world = World()
     world.tokens = OnceWithout(world.tokens.held, HSMS[1])
     async with opened(world, size=(120, 40)) as stage:
-        await stage.sees("no difference seen")
+        await stage.sees("no differences")
         await stage.press("s")
         await stage.sees("5 keys agree", "No differences found in 5 keys on 3 HSMs")
 
