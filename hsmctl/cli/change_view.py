@@ -160,7 +160,7 @@ def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
 def _precondition_lines(each: PreconditionRow, *, wide: bool) -> Iterator[str]:
     mark = Mark.REPORTED if each.holds else Mark.ATTENTION if each.waived else Mark.BAD
     why = (each.why or "").removeprefix("unknown: ")
-    details = "" if not why else f" ({why})" if each.holds else f": {why}"
+    details = f"{';' if each.holds else ':'} {why}" if why else ""
     yield f"  {mark.glyph} {each.problem or each.what}{details}" + (f" [{each.grade}]" if wide else "")
     if each.waived:
         yield f"    overridden: {each.waived}"

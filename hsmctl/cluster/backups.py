@@ -247,7 +247,7 @@ class Backups(Service):
         copy = yield from until(
             look,
             lambda copy: copy is not None and copy.state is BackupState.READY,
-            lambda copy: f"{copy.backup_id} is {copy.state}" if copy else "AWS does not list the copy yet",
+            lambda copy: f"{copy.backup_id} is {copy.state.upper()}" if copy else "AWS does not list the copy yet",
             clock=self.clock,
             every=self.connection.poll_interval,
             limit=_LIMIT,

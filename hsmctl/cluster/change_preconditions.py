@@ -196,9 +196,9 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
     return replace(
         precondition,
         what=f"a bundle file for {counted(needed, 'approval')} is given" if needed else "no approval is needed",
-        problem=f"{counted(needed, 'approval')} needed, no bundle file given",
+        problem="the change needs quorum approval",
         holds=not needed or bool(bundle),
-        why=bundle if needed else "",
+        why=(bundle or f"{counted(needed, 'approval')} needed, no bundle file given") if needed else "",
         fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
     )
 
@@ -248,8 +248,8 @@ def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Pre
         what="no HSM is being added or removed",
         problem="an HSM is being added or removed",
         holds=not moving,
-        why=", ".join(moving),
-        fix=f"hsmctl hsm wait {cluster.cluster_id}",
+        why=", ".join(moving) or "according to AWS",
+        fix=f"wait: hsmctl hsm list {cluster.cluster_id}",
     )
 
 

@@ -338,7 +338,7 @@ class Clusters(Service):
         yield from until(
             lambda: self.plane.clusters([found["cluster_id"]]),
             lambda clusters: all(cluster.state is ClusterState.DELETED for cluster in clusters),
-            lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state}",
+            lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state.upper()}",
             clock=self.clock,
             every=self.connection.poll_interval,
             limit=_LIMIT,
@@ -437,5 +437,5 @@ def _described(cluster: Cluster, hsm_type: str) -> str:
 
 def _states(cluster: Cluster) -> str:
     """The state of a cluster and of its HSMs that are not ACTIVE."""
-    moving = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
-    return ", ".join((f"{cluster.cluster_id} is {cluster.state}", *moving))
+    moving = [f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
+    return ", ".join((f"{cluster.cluster_id} is {cluster.state.upper()}", *moving))

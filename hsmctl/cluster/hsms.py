@@ -449,8 +449,8 @@ def _arrived(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
 def _moving(cluster: Cluster, zone: str) -> str:
     """The HSMs of a zone that are not ACTIVE, as text."""
     moving = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
-    told = (f"{hsm.hsm_id} is {hsm.state}" + (f": {hsm.message}" if hsm.message else "") for hsm in moving)
+    told = (f"{hsm.hsm_id} is {hsm.state.upper()}" + (f": {hsm.message}" if hsm.message else "") for hsm in moving)
     return (
         ", ".join(told)
-        or f"{cluster.cluster_id} is {cluster.state}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
+        or f"{cluster.cluster_id} is {cluster.state.upper()}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
     )

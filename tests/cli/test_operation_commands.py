@@ -37,7 +37,7 @@ def test_a_change_reports_progress_on_standard_error_and_prints_the_new_id(tmp_p
 
     assert (ran.code, ran.out) == (ExitCode.OK, "hsm-new00000003\n")
     assert "  1 create an HSM in eu-central-1a" in ran.err.splitlines()
-    assert "    hsm-new00000003 is create_in_progress" in ran.err.splitlines()
+    assert "    hsm-new00000003 is CREATE_IN_PROGRESS" in ran.err.splitlines()
 
 
 def test_a_change_ends_with_the_next_command(tmp_path: Path) -> None:

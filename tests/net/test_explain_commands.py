@@ -126,6 +126,8 @@ def test_many_reachable_pairs_take_few_lines_and_keep_their_remarks(tmp_path: Pa
     assert lines[0] == "✓ The AWS configuration lets eni-c reach 32 HSMs. To test it: hsmctl net probe"
     assert "  MTU_RISK, 96 paths: the path allows packets of at most 8500 bytes: if ICMP is" in lines
     assert max(map(len, lines)) <= 80
+    wide = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "-o", "wide")
+    assert "eni-c         tcp/2223-2225 IPv4  " + " ".join(["✓" * 8] * 4) in wide.out.splitlines()
 
 
 def test_options_limit_ports_families_clients_and_hsms() -> None:

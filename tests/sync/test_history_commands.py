@@ -29,9 +29,9 @@ def test_checks_are_listed_and_summed_up() -> None:
 
     listed = hsmctl(world, "sync", "history").out
     assert [line.split()[-3:] for line in listed.splitlines()[1:]] == [
-        ["no", "difference", "seen"],
+        ["5", "no", "differences"],
         ["not", "in", "sync"],
-        ["no", "difference", "seen"],
+        ["5", "no", "differences"],
     ]
     told = hsmctl(world, "sync", "report", CLUSTER).out
     assert f"✓ {CLUSTER}: 2 of 3 checks passed since" in told

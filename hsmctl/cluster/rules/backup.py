@@ -116,7 +116,9 @@ def is_ready(backup: Backup) -> Precondition:
         what=f"{backup.backup_id} is READY",
         problem=f"{backup.backup_id} is not READY",
         holds=backup.state is BackupState.READY,
-        why="" if backup.state is BackupState.READY else f"it is {backup.state.upper()}",
+        why=f"a backup of {backup.cluster_id}"
+        if backup.state is BackupState.READY
+        else f"it is {backup.state.upper()}",
         fix=f"hsmctl backup restore {backup.backup_id}"
         if backup.state is BackupState.PENDING_DELETION
         else "hsmctl backup list",

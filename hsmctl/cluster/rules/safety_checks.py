@@ -91,7 +91,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     if isinstance(hold, Failed):
         return unreadable(base, hold)
     if (held := hold.value) is None:
-        return replace(base, holds=True)
+        return replace(base, holds=True, why="no hold is recorded")
     return replace(base, why=f"set by {held.set_by} on {held.set_at:%Y-%m-%d %H:%M} UTC ({held.reason})")
 
 
@@ -113,7 +113,7 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     named = ", ".join(f"{store.name} is linked and {store.state}" for store in linked)
     harmless = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
     if not linked or harmless or (sum(left.values()) >= 2 and len(left) >= 2):
-        return replace(base, holds=True, why=named)
+        return replace(base, holds=True, why=named or "no key store is linked")
     return replace(base, why=f"{named}; ACTIVE HSMs left: {sum(left.values())}, AZs left: {len(left)}")
 
 
@@ -127,6 +127,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         problem=f"{left} would remain (minimum 2)",
         holds=count >= 2 or not takes,
         inputs=leaving.inputs,
+        why=f"currently {len(cluster.active_hsms)}",
         fix="add an HSM first, or --allow-outage REASON",
         waiver="--allow-outage",
     )
@@ -142,6 +143,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         problem="the cluster would span only 1 AZ (minimum 2)",
         holds=after >= min(2, before) or after == 0,
         inputs=leaving.inputs,
+        why=f"currently {before}",
         fix="add an HSM in another AZ first, or --allow-single-az REASON",
         waiver="--allow-single-az",
     )

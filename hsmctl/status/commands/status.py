@@ -11,7 +11,7 @@ from functools import partial
 
 import click
 
-from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.marks import GRADES, Mark
 from hsmctl.base.text_format import age, counted, some
@@ -169,7 +169,7 @@ def document(results: Sequence[RegionStatus], *, host: bool, options: str = "") 
         code = ExitCode.NO if StatusSeverity.WARNING in others else ExitCode.PARTIAL
     return StatusShown(
         severity=worst,
-        says=_summary(counts, len(rows), [each.place for each in unread]),
+        says=_summary(counts, len(rows), [each.place for each in unread], errors),
         exit=code,
         counts=counts,
         clusters=tuple(_row(region, one, region.flags or options) for region, one in rows),
@@ -192,7 +192,7 @@ def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
     )
 
 
-def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str]) -> str:
+def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str], errors: Sequence[HsmctlError]) -> str:
     """`1 critical problem, 2 warnings in 3 clusters`, or that there are no problems; then the unreadable regions."""
     nouns = {
         StatusSeverity.CRITICAL: "critical problem",
@@ -202,7 +202,8 @@ def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str]) ->
     }
     told = ", ".join(counted(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
     found = f"{told or 'No problems'} in {counted(clusters, 'cluster')}" if clusters else told
-    failed = f"Could not read {some(unread)}" if unread else ""
+    verb = "find the cluster in" if all(isinstance(error, Conflict) for error in errors) else "read"
+    failed = f"Could not {verb} {some(unread)}" if unread else ""
     return ". ".join(filter(None, (failed, found))) or "No clusters found"
 
 

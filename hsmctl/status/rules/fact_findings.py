@@ -46,6 +46,7 @@ def of_health(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
             says=says,
             about=name,
             at=seen[name][-1].at,
+            fix=f"hsmctl hsm list {cluster.cluster_id}",
         )
     for name in silent:
         says = f"the health of {name} is unknown: CloudWatch has no recent HsmUnhealthy metric"

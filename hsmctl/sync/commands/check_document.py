@@ -339,7 +339,7 @@ def _scope(report: SyncReport) -> str:
     seen = f"all {counted(scope.visible, 'object')}" if whole else counted_of(scope.visible, scope.total, "object")
     how = f"{report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
     read = sum(row.error is None for row in report.replicas)
-    where = f" on {read} of {len(report.replicas)}" if read < len(report.replicas) else ""
+    where = f" on the {read} that answered" if read < len(report.replicas) else ""
     return f"Checked {seen} as {user_names(scope.users)}{where}: {how}"
 
 

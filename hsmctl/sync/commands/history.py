@@ -156,13 +156,16 @@ def _report(checks: Sequence[PastCheck]) -> ReportRow:
     )
 
 
+_PLAIN = {"no difference seen": "no differences"}
+
+
 def _history_lines(rows: Sequence[CheckRow], page: Page) -> list[str]:
     columns: tuple[Column[CheckRow], ...] = (
         Column(title="", cell=lambda row: VERDICTS[row.verdict].glyph),
         Column(title="TIME", cell=lambda row: instant(row.at)),
         Column(title="SCOPE", cell=lambda row: row.scope, shrinks=True),
         Column(title="KEYS", cell=lambda row: f"{row.keys:,}", right=True),
-        Column(title="VERDICT", cell=lambda row: row.says if page.wide else row.verdict),
+        Column(title="VERDICT", cell=lambda row: row.says if page.wide else _PLAIN.get(row.verdict, row.verdict)),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 

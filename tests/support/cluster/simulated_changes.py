@@ -27,7 +27,7 @@ from hsmctl.connection import Connection
 from hsmctl.state.io.journal_file import plain
 
 _TOLD = {SafetyCheck.SIZE: "a test", SafetyCheck.ZONES: "a test", SafetyCheck.HEALTHY: "a test"}
-_UNSAFE_NOW = ("fewer than two ACTIVE HSMs would remain", "the remaining HSMs would be in one zone")
+_UNSAFE_NOW = ("0 ACTIVE HSMs would remain", "1 ACTIVE HSM would remain", "the cluster would span only 1 AZ")
 """A removal rightly stays refused if its HSM was DEGRADED when it was planned, and is needed now."""
 _RESUMES = 4
 """After the faults have ended, an operation must end within so many attempts."""
