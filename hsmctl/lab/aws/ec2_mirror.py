@@ -85,7 +85,8 @@ def _make_group(backend: Any, group_id: str, cluster_id: str, vpc_id: str) -> No
     with _fixed_id("security_groups.random_security_group_id", group_id):
         backend.create_security_group(name, "CloudHSM cluster security group", vpc_id=vpc_id)
     members = [{"GroupId": group_id}]
-    backend.authorize_security_group_ingress(group_id, "tcp", "2223", "2225", [], source_groups=members, vpc_id=vpc_id)
+    for authorize in (backend.authorize_security_group_ingress, backend.authorize_security_group_egress):
+        authorize(group_id, "tcp", "2223", "2225", [], source_groups=members, vpc_id=vpc_id)
 
 
 def _make_interface(backend: Any, hsm: HsmRecord, cluster: ClusterRecord) -> None:  # noqa: ANN401 - moto has no types

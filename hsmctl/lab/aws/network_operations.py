@@ -1,7 +1,7 @@
 """Handlers for the describe operations of EC2 and Direct Connect, which read the lab's network document.
 
 In the lab's region, EC2's answers also include objects that users created in moto, except those that belong to a VPC of
-the document, and the address ranges that they allowed in a cluster's security group.
+the document, and their changes to a cluster's security group and to the public addresses of its subnets.
 """
 
 from __future__ import annotations
@@ -63,9 +63,9 @@ class _Ec2:
         if operation == "DescribeInstances":
             document = with_profiles(self._rest, call, document)
         found = self._from_document(operation, asked, document)
-        if operation == "DescribeSecurityGroups":
-            every = replace(call, body=b"Action=DescribeSecurityGroups&Version=2016-11-15")
-            found = _with_allowed_ranges(found, self._rest.answer(every))
+        if operation in _CHANGEABLE:
+            every = replace(call, body=f"Action={operation}&Version=2016-11-15".encode())
+            found = _with_changes(found, self._rest.answer(every), *_CHANGEABLE[operation])
         return found if named else _merged(found, self._rest.answer(call), ours)
 
     def associate_profile(self, call: Call) -> Answer:
@@ -125,15 +125,38 @@ def _merged(ours: Answer, others: Answer, own: set[str]) -> Answer:
     return _with_body(ours, document)
 
 
-def _with_allowed_ranges(ours: Answer, others: Answer) -> Answer:
-    """The security groups of the document, plus the inbound rules for address ranges that their copies in moto have."""
+def _with_changes(
+    ours: Answer, others: Answer, key: str, change: Callable[[ElementTree.Element, ElementTree.Element], None]
+) -> Answer:
+    """The rows of the document, each with what users changed in its copy in moto; `key` is the element of the id."""
     document, other = ElementTree.fromstring(ours.body), ElementTree.fromstring(others.body)  # noqa: S314 - both ours
-    rules = {row.findtext("{*}groupId"): row.findall("{*}ipPermissions/*") for row in _rows(other)}
+    copies = {row.findtext(key): row for row in _rows(other)}
     for row in _rows(document):
-        added = rules.get(row.findtext("{*}groupId"), [])
-        (inbound,) = row.findall("{*}ipPermissions")
-        inbound.extend([rule for rule in added if rule.findall("{*}ipRanges/*") or rule.findall("{*}ipv6Ranges/*")])
+        if (copy := copies.get(row.findtext(key))) is not None:
+            change(row, copy)
     return _with_body(ours, document)
+
+
+def _change_group(row: ElementTree.Element, copy: ElementTree.Element) -> None:
+    """Add the inbound rules for address ranges, and remove revoked rules for the group's own members."""
+    members = f"{{*}}groups/*[{{*}}groupId='{row.findtext('{*}groupId')}']"
+    for direction in ("{*}ipPermissions", "{*}ipPermissionsEgress"):
+        if copy.find(f"{direction}/*/{members}") is None:
+            for rules in row.findall(direction):
+                rules[:] = [rule for rule in rules if rule.find(members) is None]
+    (inbound,) = row.findall("{*}ipPermissions")
+    added = copy.findall("{*}ipPermissions/*")
+    inbound.extend([rule for rule in added if rule.findall("{*}ipRanges/*") or rule.findall("{*}ipv6Ranges/*")])
+
+
+def _change_subnet(row: ElementTree.Element, copy: ElementTree.Element) -> None:
+    row.extend(copy.findall("{*}mapPublicIpOnLaunch"))
+
+
+_CHANGEABLE = {
+    "DescribeSecurityGroups": ("{*}groupId", _change_group),
+    "DescribeSubnets": ("{*}subnetId", _change_subnet),
+}
 
 
 def _with_body(ours: Answer, document: ElementTree.Element) -> Answer:
