@@ -109,6 +109,15 @@ def test_a_role_that_may_do_more_than_expected_says_so(words: str, said: str, tm
     assert bool(ran.err) == bool(said)
 
 
+@pytest.mark.parametrize(
+    ("network", "said"), [("10.0.0.0/16", "private"), ("0.0.0.0/0", "too wide"), ("::/0", "too wide"), ("x", "neither")]
+)
+def test_a_network_that_locks_the_role_out_or_stops_nobody_is_refused(network: str, said: str, tmp_path: Path) -> None:
+    ran = hsmctl(World(), "iam", "policy", "scaler", "--from", network, folder=tmp_path)
+    assert (ran.code, ran.out) == (2, "")
+    assert said in ran.err
+
+
 def test_the_scaler_policy_allows_all_calls_of_scaling_plans(tmp_path: Path) -> None:
     _, connection = opened(three_hsms(), tmp_path)
     told = {SafetyCheck.SIZE: "x", SafetyCheck.ZONES: "x"}

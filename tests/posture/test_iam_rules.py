@@ -9,14 +9,17 @@ from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
+from support.command_run import hsmctl
 from support.sample_cluster import NOW
-from support.world import with_clients
+from support.world import World, with_clients
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.evidence import Ok
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
+from hsmctl.cluster.rules.iam_policy import PolicyRole
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.rules.facts import AccountFacts
+from hsmctl.posture.rules.iam_conditions import met
+from hsmctl.posture.rules.identity import statements_of
 from hsmctl.posture.rules.judge import judge_account
 
 OWN, OTHER = "111122223333", "444455556666"
@@ -294,9 +297,35 @@ def test_roles_of_identity_center_and_the_organization_name_their_owner() -> Non
     assert OTHER in result.observations[2].says
 
 
+def printed(words, folder):
+    return json.loads(hsmctl(World(), "iam", "policy", *words.split(), folder=folder).out)["Statement"]
+
+
+def outcomes(principal):
+    return {judged(f"IA-0{number}", principal).outcome for number in "45689"}
+
+
 @pytest.mark.parametrize("name", PolicyRole)
-def test_the_policies_of_hsmctl_pass(name) -> None:
-    statements = [allow(each.actions, each.conditions, each.resources) for each in policy(name, PolicyScope())]
+def test_the_policies_of_hsmctl_pass_as_the_manual_says(name, tmp_path) -> None:
+    statements = printed(f"{name} --state s3://acme-ops/prod --sink secretsmanager:hsm", tmp_path)
+    assert outcomes(role(ACCOUNT, *statements, when=MFA)) == {"kept"}
     harmless = name in (PolicyRole.VIEWER, PolicyRole.AUDITOR, PolicyRole.KMS)
-    own = role(INSTANCES, *statements) if harmless else role(ACCOUNT, *statements, when=MFA)
-    assert {judged(f"IA-0{number}", own).outcome for number in "45689"} == {"kept"}
+    assert outcomes(role(INSTANCES, *statements)) == ({"kept"} if harmless else {"kept", "broken"})
+    for networks in ("203.0.113.7", "vpc-0a1b2c3d", "vpc-0a1b2c3d --from 203.0.113.0/24 --from 2001:db8::/48"):
+        assert outcomes(role(INSTANCES, *printed(f"{name} --from {networks}", tmp_path))) == {"kept"}
+
+
+@pytest.mark.parametrize(
+    ("request_keys", "allowed"),
+    [
+        ({"aws:sourceip": "203.0.113.7"}, True),
+        ({"aws:sourcevpc": "vpc-0a1b2c3d"}, True),
+        ({"aws:viaawsservice": "true"}, True),
+        ({"aws:sourceip": "198.51.100.7"}, False),
+    ],
+)
+def test_a_machine_keeps_its_rights_in_its_own_network(request_keys, allowed, tmp_path) -> None:
+    own = statements_of({"Statement": printed("scaler --from vpc-0a1b2c3d --from 203.0.113.0/24", tmp_path)})
+    keys = {"aws:sourceip": None, "aws:sourcevpc": None, "aws:viaawsservice": "false", **request_keys}
+    (denial,) = (each for each in own if not each.allows)
+    assert {met(each, keys, wanted=True) for each in denial.conditions} == ({True, False} if allowed else {True})

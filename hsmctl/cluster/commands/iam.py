@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import dataclass
+from ipaddress import ip_network
 
 import click
 
@@ -16,8 +18,19 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.password_policy import password_statements
-from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement, policy, state_statements
+from hsmctl.cluster.rules.iam_policy import (
+    PolicyRole,
+    PolicyScope,
+    Statement,
+    network_statements,
+    policy,
+    state_statements,
+)
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
+
+_PRIVATE = tuple(map(ip_network, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")))
+_WIDE = {4: 8, 6: 16}
+"""By IP version, the prefix length of a range that is not one company's network."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +50,13 @@ class Policy:
 @click.option("--account", metavar="ID", default="*", help="Limit the policy to this account.")
 @click.option("--in", "within", metavar="REGION", default="*", help="Limit the policy to this region.")
 @click.option("--only", metavar="CLUSTER", default="*", help="Limit the policy to this cluster, where IAM allows it.")
+@click.option(
+    "--from",
+    "networks",
+    metavar="CIDR|VPC",
+    multiple=True,
+    help="Deny dangerous actions except from this public address range or VPC; can be repeated.",
+)
 @click.option("--tag", cls=Rare, metavar="KEY", default="", help="Allow only backups and new clusters with this tag.")
 @click.option(
     "--partition", cls=Rare, default="", help="AWS partition: aws, aws-us-gov or aws-cn. Default: that of the region."
@@ -61,13 +81,18 @@ def show_policy(
     account: str,
     within: str,
     only: str,
+    networks: tuple[str, ...],
     tag: str,
     partition: str,
     state: str | None,
     state_key: str,
     sinks: tuple[str, ...],
 ) -> int:
-    """Print the least-privilege IAM policy of a role. Needs no AWS access."""
+    """Print the least-privilege IAM policy of a role. Needs no AWS access.
+
+    `posture check` passes viewer, auditor and kms as they are. The other roles can delete HSMs or backups: for people,
+    demand MFA in the role's trust policy; for a machine, which has no MFA, name its network with --from.
+    """
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
     named = [source for sink in sinks if (source := aws_source(sink))]
@@ -77,11 +102,28 @@ def show_policy(
     statements = (*policy(PolicyRole(role), scope), *passwords)
     if url := state_url(state, "--state") if state else session.stored.context.state:
         statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
+    statements = (*statements, *network_statements(statements, [_network(each) for each in networks]))
     warnings = tuple(policy_warnings(PolicyRole(role), scope))
     return session.show_local(POLICY, Policy(role=role, statements=statements), warnings=warnings)
 
 
 noun = Noun("iam", "Print IAM policies.", show_policy)
+
+
+def _network(given: str) -> str:
+    """A value of --from as IAM needs it; raises UsageError if it would lock the role out, or stop nobody."""
+    if re.fullmatch(r"vpc-[0-9a-f]+", given):
+        return given
+    what, hint = f"--from {given}", "give the public address of the NAT gateway, or a VPC with an endpoint for CloudHSM"
+    try:
+        network = ip_network(given, strict=False)
+    except ValueError:
+        raise UsageError(what, "it is neither an address range nor the id of a VPC", hint) from None
+    if network.is_loopback or any(network.network_address in each for each in _PRIVATE):
+        raise UsageError(what, "IAM never sees a private address as the source", hint)
+    if network.prefixlen <= _WIDE[network.version]:
+        raise UsageError(what, "this range is too wide to keep strangers out", hint)
+    return str(network)
 
 
 def _partition(given: str, within: str, own_region: str, state_key: str) -> str:
@@ -103,7 +145,7 @@ def _lines(shown: Policy, _: Page) -> list[str]:
     statements = [
         {
             "Sid": each.sid,
-            "Effect": "Allow",
+            "Effect": each.effect,
             "Action": list(each.actions),
             "Resource": list(each.resources),
             **(
@@ -119,6 +161,6 @@ POLICY: View[Policy] = View(
     schema="iam.policy@1",
     document=Policy,
     lines=_lines,
-    names=lambda shown: [action for each in shown.statements for action in each.actions],
+    names=lambda shown: [action for each in shown.statements if each.effect == "Allow" for action in each.actions],
     items=lambda shown: shown.statements,
 )

@@ -7,7 +7,7 @@ authorization reference is newer and is followed here.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
@@ -46,7 +46,8 @@ class Statement:
     sid: str
     actions: tuple[str, ...]
     resources: tuple[str, ...] = ("*",)
-    conditions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    conditions: Mapping[str, Mapping[str, str | tuple[str, ...]]] = field(default_factory=dict)
+    effect: str = "Allow"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -285,6 +286,32 @@ def _break_glass(scope: PolicyScope) -> tuple[Statement, ...]:
         *_on_kms_keys("DestroyKmsKeys", ("kms:ScheduleKeyDeletion",)),
         Statement(sid="DestroyGroup", actions=("ec2:DeleteSecurityGroup",)),
     )
+
+
+_DANGEROUS = (
+    "cloudhsm:DeleteBackup",
+    "cloudhsm:DeleteCluster",
+    "cloudhsm:DeleteHsm",
+    "cloudhsm:InitializeCluster",
+    "cloudhsm:ModifyCluster",
+    "cloudhsm:PutResourcePolicy",
+    "ec2:AuthorizeSecurityGroupIngress",
+)
+
+
+def network_statements(granted: Sequence[Statement], networks: Sequence[str]) -> Iterator[Statement]:
+    """Deny the dangerous actions among those granted, except from these address ranges and VPCs.
+
+    What CloudHSM does in EC2 for the caller comes from AWS's own addresses (IAM user guide, aws:ViaAWSService).
+    """
+    actions = tuple(action for action in _DANGEROUS if any(action in each.actions for each in granted))
+    conditions: dict[str, Mapping[str, str | tuple[str, ...]]] = {"Bool": {"aws:ViaAWSService": "false"}}
+    if ranges := tuple(each for each in networks if not each.startswith("vpc-")):
+        conditions["NotIpAddress"] = {"aws:SourceIp": ranges}
+    if vpcs := tuple(each for each in networks if each.startswith("vpc-")):
+        conditions["StringNotEquals"] = {"aws:SourceVpc": vpcs}
+    if actions and networks:
+        yield Statement(sid="OwnNetworkOnly", effect="Deny", actions=actions, conditions=conditions)
 
 
 _BUCKET = ("s3:GetBucketAcl", "s3:GetBucketPolicyStatus", "s3:GetEncryptionConfiguration", "s3:ListBucket")
