@@ -4,65 +4,103 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from itertools import count
+from pathlib import Path
 
 import pytest
-from support.forked_runs import ANY, Operator, data, hsmctl, own_lab, shell
+from support.forked_runs import ANY, Operator, data, hsmctl, own_lab, shell, start
+from support.posture.weaknesses import UNMADE, WEAKNESSES, commands
+
+from hsmctl.posture.rules.judge import EVERY_RULE
 
 pytestmark = pytest.mark.slow
-OPEN = "aws ec2 authorize-security-group-ingress --group-id GROUP"
-OWN = "IpProtocol=tcp,FromPort=2223,ToPort=2225"
-SHORT = """'{"Rules":[{"ID":"short","Status":"Enabled","Filter":{"Prefix":"AWSLogs/"},"Expiration":{"Days":30}}]}'"""
-WEAKNESSES: Mapping[str, str] = {
-    "AV-07": "hsmctl sync hold set CLUSTER --reason forgotten",
-    "BK-02": "hsmctl cluster modify CLUSTER --retention 7",
-    "BK-04": "hsmctl backup share BACKUP --with 444455556666",
-    "NW-01": f"{OPEN} --protocol tcp --port 2223-2225 --cidr 0.0.0.0/0",
-    "NW-01 prefix list": "list=$(aws ec2 create-managed-prefix-list --prefix-list-name office --max-entries 1 "
-    "--address-family IPv4 --entries Cidr=127.0.0.0/8 --query PrefixList.PrefixListId --output text) && "
-    f'{OPEN} --ip-permissions "{OWN},PrefixListIds=[{{PrefixListId=$list}}]"',
-    "NW-04": f"{OPEN} --protocol tcp --port 22 --cidr 10.0.0.0/8",
-    "LG-01": "aws cloudtrail stop-logging --name TRAIL",
-    "LG-01 selectors": "aws cloudtrail put-event-selectors --trail-name TRAIL --event-selectors ReadWriteType=ReadOnly",
-    "LG-02": "aws cloudtrail update-trail --name TRAIL --no-enable-log-file-validation",
-    "LG-03": f"aws s3api put-bucket-lifecycle-configuration --bucket TRAIL --lifecycle-configuration {SHORT}",
-    "LG-05": "aws logs put-retention-policy --log-group-name /aws/cloudhsm/CLUSTER --retention-in-days 30",
-    "LG-08": "aws events disable-rule --name cloudhsm-deletions",
-}
-"""How each weakness is made; the first word is the rule that then fails."""
-NEW_LAB = ("LG-01", "LG-06", "LG-07", "LG-08", "LG-10", "NW-05", "NW-06", "AV-08", "AV-11", "BK-03", "BK-06")
-"""Rules that fail in a new lab. Their fixes run first, and later ones need the trail."""
-CHOICES = {"NAME": "payments", "EMAIL": "ops@example.com", "REASON": "done"}
-"""Values for what only a person can choose."""
+UNINITIALIZED = EVERY_RULE["AV-10"].fix
+MOST_STEPS = 8
+NUMBERS = count()
 
 
 @pytest.fixture(scope="module")
 def names() -> Iterator[Mapping[str, str]]:
-    """A lab; yields the values of the placeholders."""
-    with own_lab("--hsms 2 --azs 2 --seed-keys 2 --delay 0"):
-        yield known()
+    """A lab; yields the ids that the words in capitals stand for."""
+    with own_lab("--hsms 1 --azs 2 --seed-keys 2 --delay 0"):
+        (cluster,) = json.loads(shell("aws cloudhsmv2 describe-clusters").stdout)["Clusters"]
+        backup = json.loads(shell("aws cloudhsmv2 describe-backups").stdout)["Backups"][0]
+        yield {
+            "TRAIL": f"cloudtrail-{backup['BackupArn'].split(':')[4]}-us-east-1",
+            "GROUP": cluster["SecurityGroup"],
+            "TABLE": json.loads(shell("aws ec2 describe-route-tables").stdout)["RouteTables"][0]["RouteTableId"],
+            "SUBNET": cluster["Hsms"][0]["SubnetId"],
+            "HSM": cluster["Hsms"][0]["HsmId"],
+            "CLUSTER": cluster["ClusterId"],
+            "BACKUP": backup["BackupId"],
+            "ARN": backup["BackupArn"],
+        }
 
 
-@pytest.mark.parametrize("case", [*(f"{rule} new lab" for rule in NEW_LAB), *WEAKNESSES])
+@pytest.mark.parametrize("case", WEAKNESSES)
 def test_a_weakness_is_found_and_its_fix_works(case: str, names: Mapping[str, str]) -> None:
-    rule = case.split()[0]
-    if case in WEAKNESSES:
-        run(filled(WEAKNESSES[case], names))
+    rule, weakness, ran = case.split()[0], WEAKNESSES[case], set()
+    run(filled(weakness.make, names))
     found = checked(rule)
-    assert found["outcome"] == "broken"
-    for line in dict.fromkeys(each["fix"] for each in found["observations"] if each["outcome"] == "broken"):
-        run(filled(line, CHOICES))
-    found = checked(rule)
-    assert found["outcome"] == "kept", found
+    assert found["outcome"] != "kept"
+    if weakness.undo:
+        ran = follow(found, (0, 1))
+        run(filled(weakness.undo, names))
+    else:
+        for _ in range(MOST_STEPS):
+            ran |= follow(found)
+            if (found := checked(rule))["outcome"] == "kept":
+                break
+        assert found["outcome"] == "kept", found
+    assert weakness.commands <= ran
 
 
-def known() -> Mapping[str, str]:
-    """The ids that stand for the placeholders."""
-    cluster, backup = (data(f"{noun} list", f"[0].{noun}_id") for noun in ("cluster", "backup"))
-    (described,) = json.loads(shell("aws cloudhsmv2 describe-clusters").stdout)["Clusters"]
-    account = json.loads(shell("aws sts get-caller-identity").stdout)["Account"]
-    trail = f"cloudtrail-{account}-us-east-1"
-    return {"TRAIL": trail, "GROUP": described["SecurityGroup"], "CLUSTER": cluster, "BACKUP": backup}
+@pytest.mark.parametrize("rule", UNMADE)
+def test_the_other_commands_run(rule: str, names: Mapping[str, str]) -> None:
+    run(filled(UNMADE[rule], names), (0, 1))
+
+
+def test_an_old_cluster_is_migrated() -> None:
+    with own_lab("--hsms 2 --azs 2 --type hsm1.medium --seed-keys 0 --delay 0"):
+        assert follow(checked("CR-02")) == {"cluster modify"}
+        assert data("cluster list", "[0].hsm_type") == "hsm2m.medium"
+
+
+def test_a_new_cluster_is_initialized() -> None:
+    with own_lab("--empty --delay 0"):
+        subnet = json.loads(shell("aws ec2 describe-subnets").stdout)["Subnets"][0]["SubnetId"]
+        run(f"hsmctl cluster create --subnet {subnet}")
+        run(filled(UNINITIALIZED, {"CLUSTER": data("cluster list", "[0].cluster_id")}))
+        assert data("cluster list", "[0].state") == "initialized"
+
+
+def checked(rule):
+    return data(f"posture check --rule {rule}", "rules[0]", ANY)
+
+
+def follow(found, codes=(0,)) -> set[str]:
+    """Run the next steps of a rule, and for keys those that `key lint` then prints; returns the commands' names."""
+    lines = list(dict.fromkeys(each["fix"] for each in found["observations"] if each["fix"]))
+    for line in lines[:]:
+        if line.startswith("hsmctl key lint"):
+            steps = "; ".join(data(line.removeprefix("hsmctl "), "findings[].fix", (0, 1)))
+            for step in re.findall(r"hsmctl (?:'[^']*'|[^,;'])+", steps):
+                run(chosen(step))
+                lines.append(step)
+        elif commands(line):
+            run(chosen(line), codes)
+    return commands("\n".join(lines))
+
+
+def chosen(line: str) -> str:
+    """The line with values for what only a person can choose."""
+    if owner := re.search(r"(\w+) --key FILE", line):
+        shell(f"umask 077; test -e {owner[1]}.pem || openssl genrsa -out {owner[1]}.pem 2048")
+        line = filled(line, {"FILE": f"{owner[1]}.pem"})
+    name = f"payments{next(NUMBERS)}"
+    values = {"NAME": name, "NEW": name, "EMAIL": "ops@example.com", "REASON": "done", "MFA_KEY": "admin.pem"}
+    return filled(line, values)
 
 
 def filled(line: str, names: Mapping[str, str]) -> str:
@@ -71,14 +109,22 @@ def filled(line: str, names: Mapping[str, str]) -> str:
     return line
 
 
-def checked(rule):
-    return data(f"posture check --rule {rule}", "rules[0]", ANY)
-
-
-def run(line: str) -> None:
-    """Run a line in a shell, as printed, and confirm it where it asks."""
+def run(line: str, codes=(0,)) -> None:
+    """Run a line as printed, and confirm it where it asks. Every user has the password of the admin."""
     if not line.startswith("hsmctl"):
         shell(line)
         return
-    for command in line.split(" && "):
-        hsmctl(command.removeprefix("hsmctl "), operator=Operator({}, confirms=True))
+    operator = Operator({"": Path("lab/secrets/admin").read_text().strip()}, confirms=True)
+    for command in line.partition("  # ")[0].split(" && "):
+        bundle = re.search(r"--bundle (\S+)", command)
+        signed = start(approval(bundle[1])) if bundle else None
+        hsmctl(command.removeprefix("hsmctl "), codes, operator=operator)
+        assert not signed or signed().code == 0
+
+
+def approval(bundle: str) -> Callable[[], int]:
+    """The work of two approvers, who wait for the bundle."""
+    users = data("user list", "users[?quorum=='enabled' && locked=='false'].name")[:2]
+    signing = " && ".join(f"hsmctl quorum sign {bundle} --user {user} --key {user}.pem" for user in users)
+    line = f"for _ in $(seq 150); do [ -e {bundle} ] && break; sleep 0.2; done; {signing}"
+    return lambda: shell(line).returncode

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hsmctl.posture.rules.identity import PolicyStatement  # noqa: F401 - for tests/screens/test_posture.py
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SubnetSettings:
