@@ -33,15 +33,10 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.key.keys import Listing
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
     from hsmctl.token.rules.replica import Replica
 
-LISTING_SECONDS = 20.0
-"""Time limit for a replica to list its keys."""
-KEYS_SECONDS = 180.0
-"""Time limit for listing keys, including the time to type a password."""
 STATUS_SECONDS = 20.0
 """Time limit for the status sources; those that have not answered count as unknown."""
 LAB_PACE = 5
@@ -267,22 +262,6 @@ class ContextSession:
             HsmctlError: AWS did not answer.
         """
         return await call(lambda: self.connection.account.backups(cluster.cluster_id))
-
-    async def keys(self, cluster: Cluster) -> Listing:
-        """List the keys of the cluster on one replica, if possible one without a problem.
-
-        Raises:
-            HsmctlError: no replica answered.
-        """
-        judged = self.fleet.check(cluster).judgement
-        replicas = sorted(self._replicas(cluster), key=lambda each: bool(judged and each.name in judged.reasons))
-
-        def listed() -> Listing:
-            from hsmctl.key.keys import Keys
-
-            return self.connection.use(Keys).list(replicas, seconds=LISTING_SECONDS)
-
-        return await call(listed, seconds=KEYS_SECONDS)
 
     def _describe(self) -> tuple[str, str, tuple[Cluster, ...]]:
         """Read account, region and clusters. The account comes first: clusters of a wrong account must not be shown."""

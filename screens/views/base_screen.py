@@ -58,7 +58,7 @@ from hsmctl.screens.widgets.header import Header, KeyLine
 from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.prompt import CommandLine, FilterLine
 from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.theme import LISTS_CSS, SCREEN_CSS
+from hsmctl.screens.widgets.theme import SCREEN_CSS
 from hsmctl.screens.widgets.tinted import TintedDetail
 from textual import on
 from textual.app import ComposeResult
@@ -115,7 +115,7 @@ class BaseScreen(Screen[None]):
     """The commands in the key line; the menu of actions is added."""
     reload_seconds: ClassVar[float] = 300.0
     """Time between two calls of `reload`, unless the refresh interval is longer."""
-    CSS_PATH: ClassVar[CSSPathType | None] = [SCREEN_CSS, LISTS_CSS]
+    CSS_PATH: ClassVar[CSSPathType | None] = SCREEN_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BLANK = True  # its widgets cover it, so Textual need not draw it at every key
     HORIZONTAL_BREAKPOINTS = _WIDTHS

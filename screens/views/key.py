@@ -376,7 +376,7 @@ class KeyScreen(ClusterBaseScreen):
                 (Mark.PENDING, "reading", "Reading the keys") if inventory.keys else (Mark.UNPROVEN, "empty", "No keys")
             )
         total = f" of {inventory.total:,}" if inventory.total not in (None, len(inventory.keys)) else ""
-        source = (f"{len(inventory.keys):,}{total} objects listed on {listing.replica.name}", TextRole.MUTED)
+        source = (f"{len(inventory.keys):,}{total} listed on {listing.replica.name}", TextRole.MUTED)
         found = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
         return [
             *verdict_lines(*verdict, width),
@@ -392,7 +392,7 @@ class KeyScreen(ClusterBaseScreen):
         elif self._reports is None:
             no_report = "Asking cloudhsm-cli" if self._reported_in is not None else ""
         else:
-            no_report = "Unknown: cloudhsm-cli has no single report of it" if row.key.key_type else ""
+            no_report = "Unknown: cloudhsm-cli does not list this key" if row.key.key_type else ""
         checked = f"{at:%H:%M} UTC" if at else ""
         return key_lines(row, room.width, checked=checked, no_report=no_report)
 

@@ -7,12 +7,14 @@ from datetime import timedelta
 
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.widgets.column import apart, fit_spans
+from hsmctl.screens.widgets.facts import capital
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.connection import Connection
+from hsmctl.status.rules.event_groups import folded
 from hsmctl.status.rules.timeline import Importance, Timeline, TimelineEvent
 
 BACK = timedelta(days=1)
@@ -38,13 +40,21 @@ def event_lines(timeline: Timeline | HsmctlError, cluster_id: str, room: Size) -
         return
     if unread := dict.fromkeys(SOURCES[each.source] for each in timeline.unread):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(unread)}; 8 shows why", TextRole.PLAIN)
-    shown = [each for each in timeline.happenings if each.weight in (Importance.ALARM, Importance.CHANGE)]
+    shown = list(folded(filter(_matters, timeline.happenings)))
     if not shown and not unread:
         yield ((" Nothing changed in the last 24 hours", TextRole.MUTED),)
-    for each in reversed(shown[-max(1, room.height) :]):
-        left = (f" {each.at:%H:%M} ", TextRole.MUTED), _sign(each), (f" {_what(each, cluster_id)}", TextRole.PLAIN)
+    for group in reversed(shown[-max(1, room.height) :]):
+        each, times = group.members[-1], len(group.members)
+        what = f"{capital(group.kind)} ({times:,} times)" if times > 1 and not each.failed else _what(each, cluster_id)
+        left = (f" {each.at:%H:%M} ", TextRole.MUTED), _sign(each), (f" {what}", TextRole.PLAIN)
         who = fit_spans(((each.who.rpartition("/")[2], TextRole.PLAIN),), _WHO)
         yield apart(left, (*who, (f" {SOURCES[each.source]:<10}", TextRole.MUTED)), room.width)
+
+
+def _matters(event: TimelineEvent) -> bool:
+    """Whether it is an alarm, or a change that no other event tells: not a step, nor an HSM's own interface."""
+    part = event.what in ("step-done", "CreateNetworkInterface")
+    return event.weight is Importance.ALARM or (event.weight is Importance.CHANGE and not part)
 
 
 def _sign(event: TimelineEvent) -> tuple[str, TextRole]:

@@ -10,6 +10,7 @@ from typing import ClassVar
 from hsmctl.screens.widgets.completion import Completion
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
+from rich.text import Text
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -23,6 +24,7 @@ from hsmctl.app.form_choices import choice_words
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import printable
 
 Control = Input | Choice | Check | Select[str]
 _LABEL = 12
@@ -235,7 +237,9 @@ def _control(field: Field, typed: Sequence[str] | None) -> Control:
         options = _options(field, value)
         if len(field.choices) <= MOST_CHOICES:
             return Choice(options, value)
-        listed = [(Content(f"{each.name}  {each.meaning}".strip()), each.value) for each in options if each.value]
+        listed = [
+            (Text(printable(f"{each.name}  {each.meaning}".strip())), each.value) for each in options if each.value
+        ]
         return Select(listed, prompt=field.usual or "Choose", value=value or Select.NULL, compact=True)
     text = before or field.default
     hint = field.usual or " ".join(field.choices) or ("" if field.required else "optional")

@@ -15,7 +15,7 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
-from textual import events
+from textual import events, on
 from textual.binding import Binding, BindingType
 from textual.cache import LRUCache
 from textual.filter import LineFilter
@@ -480,8 +480,10 @@ class Table(TableView[Item], can_focus=True):
         self._arrange()
         self._measure()
 
-    def on_resize(self) -> None:
-        """Fit the columns to the new width."""
+    @on(events.Show)
+    @on(events.Resize)
+    def _fit(self) -> None:
+        """Fit the columns to the new width; a hidden table has none."""
         self._arrange()
         self._measure()
         self._follow()

@@ -10,9 +10,7 @@ from textual.theme import BUILTIN_THEMES, Theme
 
 from hsmctl.base.errors import UsageError
 
-SCREEN_CSS, LISTS_CSS, WINDOW_CSS = (
-    Path(__file__).parents[1] / f"{name}.tcss" for name in ("screen", "lists", "window")
-)
+SCREEN_CSS, WINDOW_CSS = (Path(__file__).parents[1] / f"{name}.tcss" for name in ("screen", "window"))
 """Styles that the first frame does not need."""
 COVER = "-cover"
 """The CSS class of a window during which keys wait for the next window."""

@@ -167,7 +167,8 @@ async def test_marks_are_what_a_change_is_about_and_the_plan_names_them() -> Non
     world = World([aes("a-one"), aes("b-two"), aes("c-three")])
     async with _at_keys(world) as stage:
         await stage.pilot.press("space", "space")
-        await stage.sees("• 2 marked", "•a-one", "•b-two", " c-three")
+        stage.app.clear_notifications()
+        await stage.sees("2 marked", "•✓ a-one", "•✓ b-two", " ✓ c-three")
         await stage.enter("rename")
         await stage.sees("rename takes one key")
         await stage.enter("disable")
@@ -180,9 +181,9 @@ async def test_marks_are_what_a_change_is_about_and_the_plan_names_them() -> Non
 async def test_all_that_a_filter_keeps_is_marked_and_again_none() -> None:
     async with _at_keys(World([aes("tls-1"), aes("tls-2"), aes("kek")])) as stage:
         await stage.press("slash", *"tls", "enter", "asterisk", "slash", "escape")
-        await stage.sees("• 2 marked")
+        await stage.sees("2 marked")
         await stage.press("asterisk")
-        await stage.sees("• 3 marked")
+        await stage.sees("3 marked")
         await stage.press("asterisk")
         await stage.misses("marked")
 
@@ -190,7 +191,7 @@ async def test_all_that_a_filter_keeps_is_marked_and_again_none() -> None:
 async def test_a_label_that_looks_like_markup_or_an_option_is_a_label_in_a_form() -> None:
     async with _at_keys(World([aes("[/x] --all")])) as stage:
         await stage.enter("disable")
-        await stage.sees("secret-key  [/x] --all", "object=[%2Fx]%20--all;type=secret-key")
+        await stage.sees("AES-256 secret key", "object=[%2Fx]%20--all;type=secret-key")
         await stage.pilot.press("ctrl+j")
         await stage.sees("Disable [/x] --all", "What happens")
 
@@ -201,7 +202,7 @@ async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tm
     async with opened(World([aes("mac-key")]), size=(120, 40)) as stage:
         await stage.press("K")
         await stage.enter("mac")
-        await stage.sees("key mac", "secret-key  mac-key")
+        await stage.sees("key mac", "AES-256 secret key")
         await _fill(stage, file=str(file), out=str(tmp_path / "mac.bin"))
         await stage.pilot.press("ctrl+j")
         await stage.sees("✓ cmac by", "mac.bin")
@@ -211,9 +212,8 @@ async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tm
 async def test_what_speaks_against_a_key_stands_beside_it() -> None:
     async with opened(World([aes("leaky", extractable=True), aes("fine")]), size=(120, 40)) as stage:
         await stage.press("K")
-        await stage.sees_line("leaky", "× KY-01")
-        await stage.sees("KY-01  is extractable")
-        assert "KY-" not in stage.line("fine")
+        await stage.sees_line("× leaky", "extractable")
+        await stage.sees("This key is extractable", "KY-01", "✓ fine")
 
 
 @asynccontextmanager

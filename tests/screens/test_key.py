@@ -46,7 +46,7 @@ async def test_the_browser_says_who_saw_what_where() -> None:
     world.tokens.hidden = 7
     async with opened(world) as stage:
         await stage.press("K")
-        await stage.sees("Keys visible to crypto_user", f"5 of 12 objects listed on {HSMS[0]}")
+        await stage.sees("Keys visible to crypto_user", f"5 of 12 listed on {HSMS[0]}")
         await stage.sees("db-kek-000")
 
 

@@ -237,7 +237,7 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
         await stage.press("tab", "enter")
         await stage.settle()
         await stage.enter("log")
-        await stage.sees_line("step-done", "1 create an HSM in eu-central-1b")
+        await stage.sees_line("Step done", "1 create an HSM in eu-central-1b")
         await stage.misses("{")
         await stage.press("enter")
         await stage.sees_line("Add 1 HSM to", "finished")

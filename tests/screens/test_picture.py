@@ -19,7 +19,7 @@ from hsmctl.base.errors import ExitCode, UsageError
 async def test_a_screen_is_drawn_once_everything_has_answered() -> None:
     picture = await draw_screen(HsmctlApp(World().hsmctl()), "sync", (100, 30), [])
     assert picture.startswith("<svg")
-    assert "no&#160;difference&#160;seen" in picture
+    assert "No&#160;differences" in picture
     picture = await draw_screen(HsmctlApp(World().hsmctl()), "lab", (100, 30), ["down"])
     assert "hsm-aaaaaaaaaaa" in picture
 

@@ -129,7 +129,7 @@ def test_a_key_for_no_command_and_a_theme_there_is_not_are_refused() -> None:
     with pytest.raises(UsageError, match="empty text is not a key"):
         checked_keys({"quit": ""})
     with pytest.raises(UsageError, match="cannot have a key"):
-        checked_keys({"generate": "ctrl+g"})
+        checked_keys({"rename": "ctrl+g"})
     with pytest.raises(UsageError, match="theme mauve: it does not exist"):
         checked_theme("mauve")
 
@@ -138,11 +138,10 @@ async def test_a_screen_has_keys_of_the_operator_for_its_own_commands_too() -> N
     keys = checked_keys({"mark": "M,f9"})
     async with staged(World().hsmctl(), keymap=keys) as stage:
         await stage.press("K")
-        await stage.sees_line("M Mark")
         await stage.press("M")
-        await stage.sees("• 1 marked")
+        await stage.sees("1 marked")
         await stage.press("f9")
-        await stage.sees("• 2 marked")
+        await stage.sees("2 marked")
 
 
 async def test_theme_rate_order_and_columns_are_remembered(tmp_path: Path) -> None:

@@ -142,4 +142,4 @@ def test_records_with_other_columns_are_one_table() -> None:
 
 
 def _labels(stage: Stage) -> list[str]:
-    return [line.split()[1] for line in stage.text.splitlines() if "secret-key" in line and "AES" in line]
+    return [line.split()[2] for line in stage.text.splitlines() if " secret " in line and "✓ key-" in line]
