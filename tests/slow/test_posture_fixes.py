@@ -61,17 +61,12 @@ def test_the_other_commands_run(rule: str, names: Mapping[str, str]) -> None:
     run(filled(UNMADE[rule], names), (0, 1))
 
 
-def test_an_old_cluster_is_migrated() -> None:
-    with own_lab("--hsms 2 --azs 2 --type hsm1.medium --seed-keys 0 --delay 0"):
-        assert follow(checked("CR-02")) == {"cluster modify"}
-        assert data("cluster list", "[0].hsm_type") == "hsm2m.medium"
-
-
 def test_a_new_cluster_is_initialized() -> None:
     with own_lab("--empty --delay 0"):
         subnet = json.loads(shell("aws ec2 describe-subnets").stdout)["Subnets"][0]["SubnetId"]
-        run(f"hsmctl cluster create --subnet {subnet}")
-        run(filled(UNINITIALIZED, {"CLUSTER": data("cluster list", "[0].cluster_id")}))
+        hsmctl(f"cluster create --subnet {subnet} --allow-single-az test")
+        line = filled(UNINITIALIZED, {"CLUSTER": data("cluster list", "[0].cluster_id")})
+        hsmctl(line.removeprefix("hsmctl "), operator=Operator({}, confirms=True))
         assert data("cluster list", "[0].state") == "initialized"
 
 
@@ -124,7 +119,7 @@ def run(line: str, codes=(0,)) -> None:
 
 def approval(bundle: str) -> Callable[[], int]:
     """The work of two approvers, who wait for the bundle."""
-    users = data("user list", "users[?quorum=='enabled' && locked=='false'].name")[:2]
+    users = data("user list", "users[?quorum=='enabled' && locked=='false'].name", (0, 1))[:2]
     signing = " && ".join(f"hsmctl quorum sign {bundle} --user {user} --key {user}.pem" for user in users)
     line = f"for _ in $(seq 150); do [ -e {bundle} ] && break; sleep 0.2; done; {signing}"
     return lambda: shell(line).returncode

@@ -49,6 +49,8 @@ _SHORT = """'{"Rules":[{"ID":"short","Status":"Enabled","Filter":{"Prefix":"AWSL
 _EVERYBODY = """'{"Statement":[{"Effect":"Allow","Principal":"*","Action":"cloudhsm:DescribeBackups"}]}'"""
 _FAULT, _CLEAR, _KEY = "hsmctl lab fault inject", "hsmctl lab fault clear --all", "hsmctl key generate"
 _APPROVERS = ("carol", "dave")
+_STAYS = "true"
+"""For a weakness that does not disturb the later ones, such as an old key beside its replacement."""
 _REVOKE = "ec2 revoke-security-group-ingress"
 WEAKNESSES: Mapping[str, Weakness] = {
     "AV-02": Weakness("", "hsm add"),
@@ -113,17 +115,15 @@ WEAKNESSES: Mapping[str, Weakness] = {
     "LG-08 disabled": Weakness("aws events disable-rule --name cloudhsm-deletions", "events put-rule"),
     "KY-03": Weakness(f"{_KEY} AES --label loose --extractable --attr wrap_with_trusted=false", "key lint, key set"),
     "KY-01": Weakness(f"{_KEY} AES --label open --extractable", "key lint, key set"),
-    "KY-02": Weakness(f"{_KEY} EC --label root-ca --for ca --extractable", "key generate", "hsmctl key delete root-ca"),
-    "KY-05": Weakness(
-        f"{_KEY} EC --label small --size secp256k1", "key generate, key disable", "hsmctl key delete small"
-    ),
+    "KY-02": Weakness(f"{_KEY} EC --label root-ca --for ca --extractable", "key generate", _STAYS),
+    "KY-05": Weakness(f"{_KEY} EC --label small --size secp256k1", "key generate, key disable", _STAYS),
     "KY-06": Weakness(f"{_KEY} AES --label all {_uses('wrap unwrap encrypt decrypt')}", "key generate, key set"),
     "KY-06 pair": Weakness(f"{_KEY} RSA --label both {_uses('sign unwrap')}", "key generate, key set"),
     "KY-08": Weakness(f"{_KEY} AES --label db-kek-000 --allow-duplicate", "key rename"),
     "US-05": Weakness(
         f"hsmctl user create spare --role admin && {_FAULT} user-locked --hsm HSM --user spare", "user unlock"
     ),
-    "CR-05": Weakness("", "mtls status", "true"),
+    "CR-05": Weakness("", "mtls status", _STAYS),
     "US-01": Weakness("hsmctl user delete spare", "user create"),
     "US-06": Weakness("", "user create"),
     "US-02": Weakness(
@@ -168,7 +168,6 @@ UNMADE: Mapping[str, str] = {
 
 IN_OWN_TESTS: Mapping[str, str] = {
     "AV-10": "cluster init",
-    "CR-02": "cluster modify",
     "IA-02": "iam delete-login-profile",
     "IA-04": "iam put-user-policy, iam update-assume-role-policy",
     "IA-07": "iam create-role, iam put-role-policy, iam create-instance-profile, iam add-role-to-instance-profile, "
