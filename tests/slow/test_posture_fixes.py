@@ -113,13 +113,17 @@ def run(line: str, codes=(0,)) -> None:
     for command in line.partition("  # ")[0].split(" && "):
         bundle = re.search(r"--bundle (\S+)", command)
         signed = start(approval(bundle[1])) if bundle else None
-        hsmctl(command.removeprefix("hsmctl "), codes, operator=operator)
+        try:
+            hsmctl(command.removeprefix("hsmctl "), codes, operator=operator)
+        finally:
+            if bundle:
+                Path(f"{bundle[1]}.ended").touch()
         assert not signed or signed().code == 0
 
 
 def approval(bundle: str) -> Callable[[], int]:
-    """The work of two approvers, who wait for the bundle."""
+    """The work of two approvers, who sign each request in the bundle until the command has ended."""
     users = data("user list", "users[?quorum=='enabled' && locked=='false'].name", (0, 1))[:2]
     signing = " && ".join(f"hsmctl quorum sign {bundle} --user {user} --key {user}.pem" for user in users)
-    line = f"for _ in $(seq 150); do [ -e {bundle} ] && break; sleep 0.2; done; {signing}"
+    line = f"until [ -e {bundle}.ended ]; do grep -qsF 'signatures\": []' {bundle} && {signing}; sleep 0.2; done"
     return lambda: shell(line).returncode
