@@ -23,6 +23,7 @@ from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
+from hsmctl.cluster.rules.past_drills import failure_of
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.user import HsmUser
@@ -268,7 +269,11 @@ class PostureChecks(Service):
                 denied.append(region)
             else:
                 unread[region] = str(outcome.error)
-        return BackupCopies(copies=tuple(found), unread=unread, regions=tuple(read), denied=tuple(denied))
+        drills = self.use(Backups).drills()
+        failed = tuple(backup for backup in found if failure_of(backup, drills))
+        return BackupCopies(
+            copies=tuple(found), unread=unread, regions=tuple(read), denied=tuple(denied), failed=failed
+        )
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
         """Find out who can reach a cluster's HSMs, besides the registered clients."""

@@ -60,3 +60,12 @@ def test_a_fix_names_the_newest_backup_that_did_not_fail(rule: str, world: World
     assert world.plane.backup_list[0].backup_id in observed(world, rule)["fix"]
     fail_drill(world)
     assert OLDER in observed(world, rule)["fix"]
+
+
+def test_a_copy_of_it_does_not_count(world: World) -> None:
+    newest, arn = world.plane.backup_list[0], f"arn:aws:cloudhsm:{OTHER_REGION}:111122223333:backup/backup-copy"
+    source = {"source_backup": newest.backup_id, "source_cluster": CLUSTER, "source_region": REGION}
+    world.copies.append(replace(newest, backup_id="backup-copy", arn=arn, **source))
+    assert observed(world, "BK-03")["outcome"] == "kept"
+    fail_drill(world)
+    assert observed(world, "BK-03")["fix"] == f"hsmctl backup copy {OLDER} --to {OTHER_REGION}"

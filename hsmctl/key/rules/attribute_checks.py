@@ -114,9 +114,12 @@ def _on_curve(key: Key) -> RuleCheckResult:
 
 
 def _combines_uses(key: Key) -> RuleCheckResult:
-    both = next((pair for pair in _CONFLICTS if {*pair} <= key.attributes), None)
-    if both:
-        return Broken(f"may {both[0]} and {both[1]}")
+    if pairs := [pair for pair in _CONFLICTS if {*pair} <= key.attributes]:
+        moved = dict.fromkeys(second for _, second in pairs)
+        kind, purpose = "RSA" if key.key_type == "RSA" else "AES", "kek" if [*moved] == ["unwrap"] else "data"
+        second = f"hsmctl key generate {kind} --for {purpose} --label NEW, for a second key"
+        ended = " ".join(f"{use}=false" for use in moved)
+        return Broken(f"may {pairs[0][0]} and {pairs[0][1]}", f"{second}; hsmctl key set KEY {ended}")
     able = possible_uses(key.key_type, key.identity.object_class)
     maybe = key.attributes | key.unknown & {*able}
     return _unreported(key, *sorted({name for pair in _CONFLICTS if {*pair} <= maybe for name in pair}))

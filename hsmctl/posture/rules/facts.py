@@ -34,6 +34,8 @@ class BackupCopies:
     """Those that were read."""
     denied: tuple[str, ...] = ()
     """Those that a service control policy denies."""
+    failed: tuple[Backup, ...] = ()
+    """The copies that failed a restore drill, or whose source did."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -67,9 +67,9 @@ def narrowing(principal: Principal, way: Way) -> str:
     if way.through and not names:
         return f"remove {principal.name} from the trust policy of {way.through.name} if it does not need that role"
     where = f"the policy {', '.join(names)}" if names else "the policies"
-    limit = (
-        "the resources that it needs" if way.means or "cloudhsm:" not in actions[0] else "your network (aws:SourceIp)"
-    )
+    limit = "the resources that it needs"
+    if not way.means and actions[0].startswith(("cloudhsm:", "ec2:")):
+        limit = "your network (aws:SourceIp), as the option --from of hsmctl iam policy does"
     return f"in {where} of {principal.name}, remove {', '.join(actions)} or limit it to {limit}"
 
 

@@ -9,7 +9,7 @@ from hsmctl.base.settings_hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest
-from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role
+from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, HsmUser, Role
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
@@ -27,29 +27,60 @@ def admins(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
         return
     names = [user.name for user in _usable(report.evidence.users) if user.role == Role.ADMIN]
     says = f"{counted(len(names), 'admin')} can log in on every HSM"
-    yield kept(f"{says}: {', '.join(names)}") if len(names) > 1 else broken(says)
+    yield kept(f"{says}: {', '.join(names)}") if len(names) > 1 else broken(says, fix=_new_user(report, Role.ADMIN))
 
 
 def _usable(users: Sequence[HsmUser]) -> list[HsmUser]:
     return [user for user in users if user.locked == "false" and user.coverage == FULL]
 
 
-def _register(users: Sequence[HsmUser], cluster_id: str) -> str:
+def _as_admin(command: str, report: CoverageReport, about: str, topic: QuorumTopic = QuorumTopic.USER) -> str:
+    """The command with the options that it needs if the admin has MFA, or if the change needs approvals."""
+    evidence = report.evidence
+    words = [command, f"--cluster {evidence.cluster_id}"]
+    if any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ()):
+        words.append("--admin-key MFA_KEY")
+    if ((evidence.values or {}).get(topic) or 0) > 1:
+        words.append(f"--bundle {shell_word(f'approve-{about}.json')}")
+    return " ".join(words)
+
+
+def _new_user(report: CoverageReport, role: Role) -> str:
+    return _as_admin(f"hsmctl user create NAME --role {role}", report, "NAME")
+
+
+def _registration(name: str, report: CoverageReport, *, with_mfa: bool) -> str:
+    """The user logs in for it, and so needs its own MFA key."""
+    keys = "--key FILE --admin-key FILE" if with_mfa else "--key FILE"
+    return f"hsmctl quorum register {shell_word(name)} {keys} --cluster {report.evidence.cluster_id}"
+
+
+def _register(report: CoverageReport) -> str:
     """The next step towards one more approver."""
-    names = (user.name for user in _usable(users) if user.role == Role.ADMIN and not user.approves)
-    if name := next(names, ""):
-        return f"hsmctl quorum register {shell_word(name)} --key FILE --cluster {cluster_id}"
-    return f"hsmctl user create NAME --role admin --cluster {cluster_id}"
+    for user in _usable(report.evidence.users or ()):
+        if user.role == Role.ADMIN and not user.approves:
+            return _registration(user.name, report, with_mfa=bool(user.mfa))
+    return _new_user(report, Role.ADMIN)
 
 
-def quorum(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def _enrolment(user: HsmUser, report: CoverageReport) -> str:
+    """The next step towards MFA. It ends a registration as an approver, so one must be spare until that is renewed."""
+    command = _as_admin(f"hsmctl user mfa enrol {shell_word(user.name)} --key FILE", report, f"mfa-{user.name}")
+    if not user.approves:
+        return command
+    needed = largest(report.evidence.values or {})
+    if needed and len(approvers(report.evidence.users or ())) <= needed + 1:
+        return f"{_register(report)}  # first one more approver: enabling MFA ends a registration"
+    return f"{command} && {_registration(user.name, report, with_mfa=True)}"
+
+
+def quorum(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     """US-02."""
     values = report.evidence.values
     if values is None:
         yield _unread(report)
         return
-    users, cluster_id = report.evidence.users or (), facts.cluster.cluster_id
-    first = "" if len(approvers(users)) > 2 else _register(users, cluster_id)
+    first = "" if len(approvers(report.evidence.users or ())) > 2 else _register(report)
     for topic in _GUARDED:
         value = values.get(topic)
         if topic in values and value is None:
@@ -60,13 +91,13 @@ def quorum(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]
                 if topic is QuorumTopic.QUORUM
                 else "changes of users need no approval",
                 about=topic,
-                fix=first or f"hsmctl quorum set {topic} 2 --cluster {cluster_id}",
+                fix=first or _as_admin(f"hsmctl quorum set {topic} 2", report, f"quorum-{topic}", QuorumTopic.QUORUM),
             )
         else:
             yield kept(f"{topic}: {value} approvals")
 
 
-def spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def spare_approver(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     """US-03."""
     users, values = report.evidence.users, report.evidence.values
     if users is None or values is None:
@@ -80,12 +111,10 @@ def spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
     elif len(able) > needed:
         yield kept(f"{len(able)} approvers for a quorum of {needed}: {', '.join(able)}")
     else:
-        yield broken(
-            f"there are {len(able)} approvers for a quorum of {needed}", fix=_register(users, facts.cluster.cluster_id)
-        )
+        yield broken(f"there are {len(able)} approvers for a quorum of {needed}", fix=_register(report))
 
 
-def second_factor(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def second_factor(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     """US-04."""
     if report.evidence.users is None:
         return iter((_unread(report),))
@@ -96,15 +125,15 @@ def second_factor(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obser
         broken(
             f'admin "{user.name}" has no MFA{" on some HSMs" if user.mfa else ""}',
             about=user.name,
-            fix=f"hsmctl user mfa enrol {shell_word(user.name)} --key FILE --cluster {facts.cluster.cluster_id}",
+            fix=_enrolment(user, report),
         )
-        for user in found
+        for user in sorted(found, key=lambda each: each.name == ADMIN_NAME)  # who runs the commands comes last
         if user.mfa != ENABLED
     )
     return or_kept(without, f"all {len(found)} admins have MFA")
 
 
-def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     """US-05."""
     if report.evidence.users is None:
         return iter((_unread(report),))
@@ -112,7 +141,7 @@ def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]
         broken(
             f"user {user.name} is locked{'' if user.locked == 'true' else ' on some HSMs'}",
             about=user.name,
-            fix=f"hsmctl user unlock {shell_word(user.name)} --cluster {facts.cluster.cluster_id}",
+            fix=_as_admin(f"hsmctl user unlock {shell_word(user.name)}", report, f"unlock-{user.name}"),
         )
         for user in report.evidence.users
         if user.locked in ("true", "inconsistent")
@@ -129,7 +158,7 @@ def crypto_users(report: CoverageReport, _: ClusterFacts) -> Iterator[Observatio
         return
     names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != "kmsuser"]
     if len(names) == 1:
-        yield broken(f"{names[0]} is the only crypto user")
+        yield broken(f"{names[0]} is the only crypto user", fix=_new_user(report, Role.CRYPTO_USER))
     else:
         yield kept(f"{len(names)} crypto users") if names else not_applicable("there is no crypto user")
 
