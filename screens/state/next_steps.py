@@ -23,6 +23,9 @@ _BY_TOPIC = {
 
 def next_step(finding: StatusFinding, cluster: Cluster) -> str:
     """Return what to do about a finding of `hsmctl status`."""
+    of_hsm = finding.topic is StatusTopic.HSM and finding.about.startswith("hsm-")
+    if of_hsm and finding.severity is StatusSeverity.CRITICAL:
+        return f"wait for AWS to replace it, or :replace {finding.about}"
     if finding.fix:
         return finding.fix
     if finding.topic is StatusTopic.STATE and cluster.state in NOT_ACTIVATED_STATES:

@@ -96,6 +96,11 @@ def _fitting(size: Size) -> Iterator[str]:
         yield max((least, name) for least, name in steps if length >= least)[1]
 
 
+def _tab_of(noun: str) -> str:
+    """One HSM belongs to the tab of all HSMs."""
+    return CLUSTER.name if noun == HSM.name else noun
+
+
 class Location(NamedTuple):
     """A screen by name, with its cluster and its selected row."""
 
@@ -357,7 +362,7 @@ class BaseScreen(Screen[None]):
         if self.on_top:
             self._header.show(self)
             if self._tabs:
-                self._tabs.mark({each.noun: each.mark for each in reversed(self._problems())})
+                self._tabs.mark({_tab_of(each.noun): each.mark for each in reversed(self._problems())})
             last = (ACTIONS, LINE, HELP)
             first = [command for command in self.current_commands if command.runs(self) and command not in last]
             self._key_line.show([(self._way(command), command) for command in (*first, *last)])
@@ -431,8 +436,7 @@ class BaseScreen(Screen[None]):
         if self.noun != FLEET.name:
             from hsmctl.screens.widgets.tabs import ViewTabs
 
-            tab = CLUSTER.name if self.noun == HSM.name else self.noun
-            self._tabs = ViewTabs(tab, {each: self._way(each) for each in TABS})
+            self._tabs = ViewTabs(_tab_of(self.noun), {each: self._way(each) for each in TABS})
             yield self._tabs
         with Area(id="body"):
             yield from self.body()

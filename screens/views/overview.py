@@ -221,4 +221,4 @@ class OverviewScreen(ClusterBaseScreen):
         if len(values) > 1:
             self._sessions_axis.draw(lambda room: [apart(first, (("now", TextRole.MUTED),), room.width)])
         else:
-            self._sessions_axis.show([((" The chart begins with the next minute", TextRole.MUTED),)])
+            self._sessions_axis.show([((" The chart needs more values", TextRole.MUTED),)])
