@@ -200,10 +200,14 @@ def public_part(stored: StoredObject, token_key: bytes) -> bytes:
         return decrypted(stored, CKA_MODULUS, token_key)
     if stored.number(CKA_CLASS) == CKO_PUBLIC_KEY:
         return decrypted(stored, CKA_EC_POINT, token_key)
+    return point_of(decrypted(stored, CKA_EC_PARAMS, token_key), decrypted(stored, CKA_VALUE, token_key))
+
+
+def point_of(parameters: bytes, secret: bytes) -> bytes:
+    """The CKA_EC_POINT of a private key; raises Conflict if the lab does not support its curve."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    secret = int.from_bytes(decrypted(stored, CKA_VALUE, token_key))
-    return _point(ec.derive_private_key(secret, _curve(stored, token_key)))
+    return _point(ec.derive_private_key(int.from_bytes(secret), _named_curve(parameters)))
 
 
 def _new_pair(stored: StoredObject, token_key: bytes) -> tuple[Values, Values]:

@@ -22,6 +22,7 @@ from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm import library_mechanisms as mechanisms
 from hsmctl.lab.hsm import library_templates as templates
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, MANAGEMENT, USAGE, KeyQuorum
+from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.library_calls import (
     NO,
     UNAVAILABLE,
@@ -37,6 +38,7 @@ from hsmctl.lab.hsm.library_calls import (
     template_at,
     words,
 )
+from hsmctl.lab.hsm.library_pairs import ADDED, PairValues
 from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, Call, Form
 from hsmctl.lab.hsm.record import NodeRecord
 
@@ -87,11 +89,14 @@ class _Cluster:
 class Library:
     """The emulated library of one HSM's process."""
 
-    def __init__(self, folder: NodeFolder, record: NodeRecord, others: Callable[[int], Iterable[int]]) -> None:
+    def __init__(
+        self, folder: NodeFolder, record: NodeRecord, keyring: Keyring, others: Callable[[int], Iterable[int]]
+    ) -> None:
         """`others` gives, for a slot, a logged-in session of every other user who has objects."""
         self._folder, self._record, self._others = folder, record, others
         self._fips = record.place.mode == "FIPS"
         self._cluster = _Cluster(folder, record)
+        self._pairs = PairValues(keyring)
         self._bypassed = False
         self._slots: dict[int, int] = {}
         self._forms: dict[int, Form] = {}
@@ -112,8 +117,9 @@ class Library:
         return Module(module.path)
 
     def begin_request(self) -> None:
-        """Read the settings and count the HSMs again when they are needed next."""
+        """Read the settings and the keys, and count the HSMs again when they are needed next."""
         self._cluster = _Cluster(self._folder, self._record)
+        self._pairs.forget()
 
     @contextmanager
     def bypassed(self) -> Iterator[None]:
@@ -207,8 +213,20 @@ class Library:
         form = self._form(session, handle)
         if form.object_class == CERTIFICATE:
             self._keep_rate(_READS, Ckr.DEVICE_ERROR)
-        value, fields = self._read_attributes(session, handle, address, count), words(address, 3 * count)
+        fields = words(address, 3 * count)
         asked = tuple(fields[::3])
+        rooms = {place: fields[3 * place + 2] for place in _added_places(form, asked)}
+        value = self._read_attributes(session, handle, address, count)
+        if rooms and (added := self._pairs.of(self._softhsm, session, handle, form)):
+            for place, room in rooms.items():
+                data, target = added[asked[place]], fields[3 * place + 1]
+                if target and room < len(data):
+                    fields[3 * place + 2], value = UNAVAILABLE, Ckr.BUFFER_TOO_SMALL
+                else:
+                    ctypes.memmove(target, data, len(data) if target else 0)
+                    fields[3 * place + 2] = len(data)
+            if value == Ckr.ATTRIBUTE_TYPE_INVALID and UNAVAILABLE not in fields[2::3]:
+                value = 0
         for place in _missing_places(form, asked):
             fields[3 * place + 2], value = UNAVAILABLE, value or Ckr.ATTRIBUTE_TYPE_INVALID
         if form.key_type == templates.EDWARDS and Cka.KEY_TYPE in asked:
@@ -407,6 +425,12 @@ class Library:
 def _missing_places(form: Form, asked: tuple[int, ...]) -> list[int]:
     """Which of the attributes that a caller reads such an object does not have on CloudHSM."""
     return [place for place, attribute in enumerate(asked) if not templates.has_attribute(Call.READ, form, attribute)]
+
+
+@lru_cache(maxsize=256)
+def _added_places(form: Form, asked: tuple[int, ...]) -> list[int]:
+    """Which of them only CloudHSM has."""
+    return [place for place, attribute in enumerate(asked) if attribute in ADDED.get(form, ())]
 
 
 def _generated_type(mechanism: int) -> int:

@@ -55,7 +55,9 @@ class Node:
         self.lock = ModuleLock(folder.tokens)
         """Held during every call into the module."""
         self.module = Module(str(module_path()))
-        self.library = Library(folder, self.record, self._sessions_of_others)
+        self.keyring = Keyring(folder.tokens, lambda: self.record)
+        """Its keys, read from their files; use it only with the lock held."""
+        self.library = Library(folder, self.record, self.keyring, self._sessions_of_others)
         self.key_limits = KeyLimits(folder.tokens, limits(self.record.place.hsm_type))
         self.delay = 0.0
         """Seconds by which every answer is delayed."""
@@ -64,8 +66,6 @@ class Node:
         self._sessions: dict[str, ModuleSession] = {}
         self._replication = threading.Condition()
         self._replicated = 0
-        self.keyring = Keyring(folder.tokens, lambda: self.record)
-        """Its keys, read from their files; use it only with the lock held."""
         self.listing = KeyListing(folder.tokens, self.keyring)
         self.administration = Administration(self)
 

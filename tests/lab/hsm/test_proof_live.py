@@ -110,7 +110,7 @@ def make_pair(lab: LiveLab, folder: Path) -> tuple[str, str]:
     return public, private
 
 
-def test_a_private_key_of_another_pair_is_found_by_using_it(lab: LiveLab) -> None:
+def test_a_private_key_of_another_pair_is_found(lab: LiveLab) -> None:
     first, odd, third = lab.hsms()
     folders = {hsm: lab.folder / "nodes" / hsm.hsm_id / "tokens" / "ops_cu" for hsm in (first, odd, third)}
     (_, private), (other_public, other_private) = (make_pair(lab, folders[first]) for _ in range(2))
@@ -118,7 +118,7 @@ def test_a_private_key_of_another_pair_is_found_by_using_it(lab: LiveLab) -> Non
         remove_object(folders[hsm], other_public)
         remove_object(folders[hsm], unwanted)
 
-    assert check(lab)[1]["differences"] == []
+    assert [each["label"] for each in check(lab)[1]["differences"]] == ["twin"], "its check value differs"
     code, data = check(lab, "--deep")
     assert (code, data["verdict"]) == (1, "not in sync")
     (found,) = data["differences"]

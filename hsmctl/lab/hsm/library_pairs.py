@@ -1,0 +1,70 @@
+"""What CloudHSM's library shows of key pairs and SoftHSM does not: check values, and the points of private EC keys.
+
+A point is computed from the key's object file. Callers hold the lock of the module.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from hsmctl.base.errors import Conflict
+from hsmctl.lab.hsm.key_value import decrypted, point_of, public_check_value
+from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.library_calls import Cka, SoftHsm
+from hsmctl.lab.hsm.library_templates import EC, PRIVATE, PUBLIC, RSA, Form
+
+ADDED = {
+    Form(PUBLIC, RSA): (Cka.CHECK_VALUE,),
+    Form(PRIVATE, RSA): (Cka.CHECK_VALUE,),
+    Form(PUBLIC, EC): (Cka.CHECK_VALUE,),
+    Form(PRIVATE, EC): (Cka.CHECK_VALUE, Cka.EC_POINT),
+}
+"""The attributes that SoftHSM lacks. Users have read the point, although the guide's table does not list it."""
+_NAME = (Cka.LABEL, Cka.ID, Cka.EC_PARAMS)
+
+
+class PairValues:
+    """The added attributes of one HSM's keys, for one request."""
+
+    def __init__(self, keyring: Keyring) -> None:
+        self._keyring = keyring
+        self._secrets: dict[tuple[bytes, ...], list[bytes]] = {}
+        """The values of the private EC keys, by their _NAME."""
+
+    def forget(self) -> None:
+        """Read the object files again when they are needed next."""
+        self._secrets = {}
+
+    def of(self, softhsm: SoftHsm, session: int, handle: int, form: Form) -> dict[int, bytes]:
+        """The values for a key; none for a private EC key that is only in a session."""
+        if form == Form(PRIVATE, EC):
+            public = self._point(softhsm, session, handle)
+        else:
+            public = softhsm.read(session, handle, Cka.MODULUS if form.key_type == RSA else Cka.EC_POINT)
+        return {Cka.CHECK_VALUE: public_check_value(public), Cka.EC_POINT: public} if public else {}
+
+    def _point(self, softhsm: SoftHsm, session: int, handle: int) -> bytes | None:
+        name = tuple(softhsm.read(session, handle, each) or b"" for each in _NAME)
+        if name not in self._secrets:
+            self._secrets = self._read_files()
+        found = self._secrets.setdefault(name, [])
+        if len(found) > 1:  # nothing else links a handle to its file
+            found = [each for each in found if handle in softhsm.find(session, {Cka.VALUE: each})]
+        return _point(name[2], found[0]) if found else None
+
+    def _read_files(self) -> dict[tuple[bytes, ...], list[bytes]]:
+        found: dict[tuple[bytes, ...], list[bytes]] = {}
+        token_key = self._keyring.token_key
+        for stored in (key.stored for key in self._keyring.visible(None)):
+            if (stored.number(Cka.CLASS), stored.number(Cka.KEY_TYPE)) == (PRIVATE, EC):
+                name = tuple(decrypted(stored, each, token_key) for each in _NAME)
+                found.setdefault(name, []).append(decrypted(stored, Cka.VALUE, token_key))
+        return found
+
+
+@lru_cache(maxsize=4096)
+def _point(curve: bytes, secret: bytes) -> bytes | None:
+    try:
+        return point_of(curve, secret)
+    except Conflict:
+        return None
