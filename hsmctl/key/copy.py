@@ -52,6 +52,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
 from hsmctl.token.rules.key_data import Value
+from hsmctl.token.rules.key_pairs import other_halves
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
@@ -59,6 +60,8 @@ from hsmctl.token.rules.replica import Reading, Replica
 from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
 
 _SECONDS = 120.0
+_LAST_HASH = "sha1"
+"""No token says which hashes it takes for OAEP, and some use this one whatever is asked for."""
 _PROVED = "both keys gave the same answer to one challenge"
 
 
@@ -72,7 +75,7 @@ class _WrappedKey:
     listed: Key
     """The key as the source lists it."""
     hash_name: str
-    """The OAEP hash that both tokens support."""
+    """The OAEP hash."""
     public: Mapping[str, Value]
     """Public values that the target needs to unwrap the key."""
 
@@ -110,6 +113,10 @@ class KeyCopy(Service):
                 *check_copyable(whole, here.keys),
                 *check_cloudhsm_takes(whole, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(whole, there.keys),
+            ),
+            warnings=tuple(
+                f"the private key {key.identity} is not copied; name it to copy the pair"
+                for key in other_halves(whole, here.keys)
             ),
         )
 
@@ -180,20 +187,24 @@ class KeyCopy(Service):
                 yield f"{target.name} generates a temporary key pair"
                 with self._opened(step, "to") as (target, token):
                     numbers, there = self._transport.create_key_pair(token, name), token.objects.describe()
-                yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
-                with self._opened(step, "from") as (source, token):
-                    _check_earlier_plan(step, token.objects.describe(), there)
-                    wrapped = self._wrap(source, token, key, numbers, there)
-                yield f"{target.name} unwraps it"
-                with self._opened(step, "to") as (target, token):
-                    self._unwrap(target, token, name, wrapped)
+                for forced in ("", _LAST_HASH):
+                    yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
+                    with self._opened(step, "from") as (source, token):
+                        here = token.objects.describe()
+                        _check_earlier_plan(step, here, there)
+                        wrapped = self._wrap(source, token, key, numbers, there, forced or oaep_hash(here, there))
+                    yield f"{target.name} unwraps it"
+                    with self._opened(step, "to") as (target, token):
+                        if self._unwrap(target, token, name, wrapped):
+                            break
+                    yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
             finally:
                 with self._opened(step, "to") as (target, token):
                     self._transport.end(target, token, name)
         return wrapped.listed
 
     def _wrap(
-        self, source: Replica, token: Token, key: Key, numbers: dict[str, bytes], there: TokenFacts
+        self, source: Replica, token: Token, key: Key, numbers: dict[str, bytes], there: TokenFacts, hash_name: str
     ) -> _WrappedKey:
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
         self._transport.delete_leftovers(source, token)
@@ -204,16 +215,20 @@ class KeyCopy(Service):
             between = self._transport.create_aes_key(token, name)
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
             sealing = token.objects.create({**public, **numbers, "encrypt": False, "verify": False})
-            hash_name = oaep_hash(here, there)
             sealed = token.uses.wrap(sealing, between, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
             data = token.uses.wrap(between, listed, aes_key_wrap(here)).data
             return _WrappedKey(sealed, data, listed, hash_name, point)
 
-    def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> None:
-        """Unwrap the key with its original attributes; a copy that differs is deleted."""
+    def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
+        """Unwrap the key with its original attributes; a copy that differs is deleted. False to try another hash."""
         facts, listed = token.objects.describe(), wrapped.listed
         _check_free(token, listed, target)
-        between = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
+        try:
+            between = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
+        except DeviceError:
+            if wrapped.hash_name == _LAST_HASH:
+                raise
+            return False
         try:
             template = {**_template(token, listed), **wrapped.public}
             copy = token.uses.unwrap(between, wrapped.data, aes_key_wrap(facts), template)
@@ -223,6 +238,7 @@ class KeyCopy(Service):
             why = f"{error.why}; the copy must have {as_words(kept)}, which not every token supports"
             raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
         _check_copy(token, listed, copy)
+        return True
 
     def _create_public(self, step: Step, key: Key) -> None:
         with self._opened(step, "from") as (source, token):

@@ -7,7 +7,7 @@ give them two labels and no id. Names join two keys only if their types and valu
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -59,6 +59,25 @@ def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
 def group_of(key: Key, keys: Iterable[Key]) -> KeyGroup:
     """The group of one of a token's objects."""
     return next((each for each in group_pairs(keys) if key == each.key or key in each.public), KeyGroup(key))
+
+
+def other_halves(chosen: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
+    """The halves that are missing from the chosen objects; none for a pair whose public key is in doubt."""
+    named = set(chosen)
+    pairs = ((key, *public) for key, public, _ in group_pairs(keys) if len(public) == 1)
+    return [half for pair in pairs if named.intersection(pair) for half in pair if half not in named]
+
+
+def with_unknown_half(chosen: Iterable[Key], keys: Iterable[Key]) -> Iterator[Key]:
+    """The chosen objects whose other half may be on the token, but cannot be told from the listing."""
+    named, groups = set(chosen), group_pairs(keys)
+    yield from (key for each in groups if len(each.public) > 1 for key in (each.key, *each.public) if key in named)
+    private, public = (
+        [each.key for each in groups if not each.public and each.key.identity.object_class is half]
+        for half in (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
+    )
+    yield from (key for key in private if key in named and any(may_be_pair(key, each) for each in public))
+    yield from (key for key in public if key in named and any(may_be_pair(each, key) for each in private))
 
 
 def may_be_pair(private: Key, public: Key) -> bool:
