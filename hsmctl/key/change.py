@@ -34,6 +34,7 @@ from hsmctl.key.rules.change_steps import (
     Disabled,
     KeyAction,
     TokenInputs,
+    attributes_of_half,
     attributes_of_inputs,
     change_step,
     delete_step,
@@ -50,8 +51,8 @@ from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_pairs import group_pairs
-from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_pairs import group_pairs, other_halves
+from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris, uri_of
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import permanent_identity
@@ -119,7 +120,7 @@ class KeyChange(Service):
         warnings = (
             *self._backup_warnings(scope, keys, chosen),
             *import_warnings(records, chosen),
-            _remaining_halves(keys, gone, uri),
+            _unchanged_halves(other_halves(chosen, keys), "not deleted", lambda key: f"delete {shell_word(uri(key))}"),
         )
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, must, warnings)
 
@@ -145,7 +146,9 @@ class KeyChange(Service):
             )
             for key in usable
         )
-        return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps)
+        left = [each for each in other_halves(chosen, keys) if each.attributes & {*USES}]
+        warning = _unchanged_halves(left, "not disabled", lambda key: f"disable {shell_word(uri(key))}")
+        return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps, warning)
 
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Restore the uses of disabled keys.
@@ -156,8 +159,12 @@ class KeyChange(Service):
         self._check_changeable(scope)
         replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         steps, uri, disabled = [], exact_uris(keys), disabled_keys(self.journal.records(), at.identity)
+        was_disabled = [key for key in chosen if disabled(key)]
+        never_disabled = set(other_halves(was_disabled, keys))
         for key in chosen:
             known = disabled(key)
+            if known is None and key in never_disabled:
+                continue
             if known is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
@@ -167,12 +174,14 @@ class KeyChange(Service):
                 )
             says = f"enable {key.identity.object_class} {uri(key)}: {', '.join(known.uses)}"
             steps.append(change_step(key, at, dict.fromkeys(known.uses, True), says, "enable"))
-        return self._attribute_plan(f"enable {_count_or_name(chosen)}", scope, replica, tuple(steps))
+        left = [each for each in other_halves(chosen, keys) if disabled(each)]
+        warning = _unchanged_halves(left, "not enabled", lambda key: f"enable {shell_word(uri(key))}")
+        return self._attribute_plan(f"enable {_count_or_name(was_disabled)}", scope, replica, tuple(steps), warning)
 
     def plan_set(
         self, scope: ChangeScope, choose: ChooseKeys, wanted: Mapping[str, bool | bytes], *, seconds: float
     ) -> Plan:
-        """Change attributes or the label of an object.
+        """Change attributes or the label of an object; each half of a pair gets the attributes that it can have.
 
         Raises:
             Conflict: No object matches, or several do.
@@ -182,13 +191,13 @@ class KeyChange(Service):
         replica, at, keys, chosen = self.chosen(scope, choose, seconds)
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
             self._check_changeable(scope)
-        told = ", ".join(
-            f"{name} {text(value) if isinstance(value, bytes) else str(value).lower()}"
-            for name, value in wanted.items()
-        )
         uri = exact_uris(keys)
-        steps = tuple(change_step(key, at, wanted, f"set {told} of {uri(key)}") for key in chosen)
-        return self._attribute_plan(f"change {_count_or_name(chosen)}", scope, replica, steps)
+        own = {key: attributes_of_half(key, wanted) if len(chosen) > 1 else wanted for key in chosen}
+        changed = [key for key in chosen if own[key]]
+        steps = tuple(change_step(key, at, own[key], f"set {_told(own[key])} of {uri(key)}") for key in changed)
+        left = [each for each in other_halves(chosen, keys) if attributes_of_half(each, wanted)]
+        warning = _unchanged_halves(left, "not changed")
+        return self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, warning)
 
     def make_plan(
         self,
@@ -274,14 +283,16 @@ class KeyChange(Service):
         fix = "hsmctl key disable KEY, or --now REASON"
         return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix, waiver="--now", waived=now)
 
-    def _attribute_plan(self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...]) -> Plan:
+    def _attribute_plan(
+        self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], warning: str
+    ) -> Plan:
         """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
         if replica.cluster_id:
             steps, must = self.use(KeyAttributes).add_references(replica, steps)
-            return self.make_plan(title, scope, replica, steps, must)
+            return self.make_plan(title, scope, replica, steps, must, (warning,))
         what = f"{replica.name} can change attributes over PKCS#11"
         offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
-        return self.make_plan(title, scope, replica, steps, (offered,))
+        return self.make_plan(title, scope, replica, steps, (offered,), (warning,))
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
@@ -336,13 +347,22 @@ class KeyChange(Service):
         return next((each for each in listed if (each.identity, each.material) == (identity, key.material)), None)
 
 
-def _remaining_halves(keys: Sequence[Key], gone: set[Key], uri: Callable[[Key], str]) -> str:
-    """A warning if the public keys of deleted private keys remain."""
-    left = [each for group in group_pairs(keys) if group.key in gone for each in group.public if each not in gone]
-    if len(left) == 1:
-        return f"the public key {left[0].identity} remains; to delete it: hsmctl key delete {shell_word(uri(left[0]))}"
-    return f"the public keys of {len(left)} pairs remain" if left else ""
+def _unchanged_halves(left: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
+    """A warning about the halves of pairs that a plan leaves as they are."""
+    if len(left) != 1:
+        return f"the other halves of {len(left)} pairs are {state}; --pair includes them" if left else ""
+    half, later = left[0].identity, f", or run: hsmctl key {command(left[0])}" if command else ""
+    return f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it{later}"
+
+
+def _told(wanted: Mapping[str, bool | bytes]) -> str:
+    return ", ".join(
+        f"{name} {text(value) if isinstance(value, bytes) else str(value).lower()}" for name, value in wanted.items()
+    )
 
 
 def _count_or_name(keys: Sequence[Key]) -> str:
-    return str(keys[0].identity) if len(keys) == 1 else f"{len(keys)} keys"
+    first, *others = group_pairs(keys)
+    if others:
+        return f"{len(keys)} keys"
+    return f"both halves of {first.key.identity}" if first.public else str(first.key.identity)

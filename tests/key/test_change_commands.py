@@ -234,3 +234,34 @@ def test_forbidden_copies_are_refused(world: TokenWorld, words: list[str], why: 
     ran = world.run("key", "copy", *words, "--confirm", "alpha")
     assert ran.code in (ExitCode.CONFLICT, ExitCode.USAGE)
     assert why in ran.err
+
+
+def test_a_change_of_one_half_names_the_other_and_pair_includes_it(world: TokenWorld) -> None:
+    private, public = (f"pkcs11:object=both;type={half}" for half in ("private", "public"))
+    world.ok("key", "generate", "ec", "--label", "half")
+    for words in (("disable", "half"), ("rename", "half", "both"), ("delete", "half", "--now", "x")):
+        ran = world.ok("key", *words, "--dry-run")
+        assert "the public key half of this pair is not" in ran.out + ran.err
+    world.ok("key", "rename", "half", "both", "--pair")
+    world.ok("key", "disable", "both", "--pair")
+    assert not {*USES} & (attributes(world, private) | attributes(world, public))
+    world.ok("key", "enable", public, "--pair")
+    world.ok("key", "disable", "both")
+    world.ok("key", "enable", "both", "--pair")
+    assert {"sign", "verify"} <= attributes(world, private) | attributes(world, public)
+    world.ok("key", "set", "both", "sign=false", "verify=false", "--pair")
+    assert not {*USES} & (attributes(world, private) | attributes(world, public))
+    assert world.run("key", "delete", public, "--pair", "--confirm", "alpha", "--on", "alpha").code == ExitCode.CONFLICT
+    ran = world.ok("key", "delete", "both", "--pair", "--now", "x", "--confirm", "alpha")
+    assert "delete both halves of both" in ran.out + ran.err
+    assert "both" not in labels(world, "alpha")
+
+
+def test_pair_refuses_to_guess_the_other_half(world: TokenWorld) -> None:
+    world.ok("key", "generate", "ec", "--label", "lone")
+    token = world.real["alpha"]
+    for key in token.objects.find({"label": b"lone"}):
+        token.objects.change(key, {"id": b"", "label": b"lone" if "sign" in key.attributes else b"unrelated"})
+    ran = world.run("key", "delete", "lone", "--pair", "--now", "x", "--confirm", "alpha", "--on", "alpha")
+    assert ran.code == ExitCode.CONFLICT
+    assert "cannot find the other half of lone" in ran.err

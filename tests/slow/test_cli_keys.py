@@ -47,7 +47,7 @@ def pair(kind: str, private: str, public: str, more: str = "") -> str:
 def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str) -> None:
     pair("ec", f"{private}-decoy", f"decoy-of-{public}")
     reference = pair(kind, private, public)
-    for name in (private, reference, *([public] if private != "one" else ())):
+    for name in (private, reference, public):
         hsmctl(f"key csr {name} --subject CN=www --out {name}.csr")
         assert "verify OK" in shell(f"openssl req -in {name}.csr -noout -verify").stderr
         assert shell(f"openssl req -in {name}.csr -noout -pubkey").stdout == hsmctl(f"key export {public}").out
@@ -56,6 +56,20 @@ def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str)
     assert data(f"key show {reference}", "[key.label, sharing.owner]") == [private, "ops_cu"]
     hsmctl(f"key rotate {private} --label {private}-next")
     assert "verify" in data(f"key show 'pkcs11:object={private}-next;type=public'", "key.attributes")
+    assert "In sync" in hsmctl("sync check --deep").out
+    cluster = data("cluster list", "[0].cluster_id")[-6:]
+    hsmctl(f"kms key import --from {public} --expires never --confirm {cluster}", says="the same in KMS")
+    hsmctl(f"key disable {public} --pair", says=f"both halves of {private}")
+    hsmctl(f"key delete {reference} --pair --now test --confirm {cluster}", says=f"both halves of {private}")
+    assert not {private, public} & set(hsmctl("key list -o name").out.split())
+
+
+def test_pairs_with_the_same_labels_show_their_own_values() -> None:
+    for _ in range(2):
+        pair("ec", "same", "alike")
+    reported = cli("key list --verbose --filter attr.label=alike")["matched_keys"]
+    shown = data("key list --filter same", "keys[].fingerprint")
+    assert {f"0x{each}" for each in shown} == {each["attributes"]["check-value"] for each in reported}
 
 
 def test_a_pair_is_shared_as_a_whole() -> None:

@@ -34,11 +34,13 @@ from hsmctl.key.rules.share_checks import SharingWanted
 from hsmctl.key.share import KeyShare
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
-from hsmctl.token.rules.key_pairs import group_of
+from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_half
 from hsmctl.token.rules.key_purpose import parse_attributes
+from hsmctl.token.token_opener import no_hsm_error
 
 _FILTER = "All keys that match these terms; they are shown first."
 _LOOKUP_SECONDS = 60.0
+_pair_option = click.option("--pair", is_flag=True, help="Include the other half of each key pair.")
 
 
 def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
@@ -51,17 +53,26 @@ def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
 @verb(
     "delete",
     "hsmctl key delete old-kek --confirm 4d5e6f",
+    "hsmctl key delete tls-2025 --pair --dry-run",
     "hsmctl key delete --filter 'tmp-* class:secret' --dry-run",
     "hsmctl key delete 'pkcs11:object=tls;type=public' --now 'it was a test' --confirm 4d5e6f",
 )
 @_key_selection
+@_pair_option
 @click.option(
     "--now", metavar="REASON", default="", help="Delete keys that were not disabled for 7 days; the reason is logged."
 )
 @changes
 @with_token_options
 def delete_keys(
-    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, now: str
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    keys: tuple[str, ...],
+    terms: str,
+    now: str,
+    *,
+    pair: bool,
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
     pick, names = _choose_keys(choice, keys, terms)
@@ -69,17 +80,18 @@ def delete_keys(
         session,
         options,
         lambda: session.connection.use(KeyChange).plan_delete(
-            _scope(choice, names), pick, now=now, seconds=choice.seconds
+            _scope(choice, names), _with_halves(pick) if pair else pick, now=now, seconds=choice.seconds
         ),
     )
 
 
 @verb("disable", "hsmctl key disable old-kek older-kek", "hsmctl key disable --filter 'tmp-*' --dry-run")
 @_key_selection
+@_pair_option
 @changes
 @with_token_options
 def disable_keys(
-    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
+    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, *, pair: bool
 ) -> int:
     """Disable keys, to find out what still uses them before you delete them.
 
@@ -89,37 +101,49 @@ def disable_keys(
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_disable(_scope(choice, names), pick, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_disable(
+            _scope(choice, names), _with_halves(pick) if pair else pick, seconds=choice.seconds
+        ),
     )
 
 
 @verb("enable", "hsmctl key enable old-kek")
 @_key_selection
+@_pair_option
 @changes
 @with_token_options
 def enable_keys(
-    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str
+    session: Session, choice: TokenChoice, options: ChangeOptions, keys: tuple[str, ...], terms: str, *, pair: bool
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
     pick, names = _choose_keys(choice, keys, terms)
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_enable(_scope(choice, names), pick, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_enable(
+            _scope(choice, names), _with_halves(pick) if pair else pick, seconds=choice.seconds
+        ),
     )
 
 
 @verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set tls derive=true --dry-run", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("attributes", nargs=-1, required=True, metavar="NAME=BOOL...")
+@_pair_option
 @changes
 @with_token_options
 def set_attributes(
-    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...]
+    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, attributes: tuple[str, ...], *, pair: bool
 ) -> int:
     """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
     pick, names = _choose_keys(choice, (key,), "")
     told = parse_attributes(attributes)
+    if pair and any("." in each for each in told):
+        raise UsageError(
+            "--pair takes attributes without a half",
+            "each half gets those that it can have",
+            "such as: sign=false verify=false",
+        )
     if any(each.startswith("public.") for each in told) and names[0].uri.object_class is not ObjectClass.PUBLIC:
         raise UsageError(
             "public.NAME", "key set changes one object", "name the public key: 'pkcs11:object=LABEL;type=public'"
@@ -128,24 +152,29 @@ def set_attributes(
     return run_change(
         session,
         options,
-        lambda: session.connection.use(KeyChange).plan_set(_scope(choice, names), pick, wanted, seconds=choice.seconds),
+        lambda: session.connection.use(KeyChange).plan_set(
+            _scope(choice, names), _with_halves(pick) if pair else pick, wanted, seconds=choice.seconds
+        ),
     )
 
 
 @verb("rename", "hsmctl key rename tls tls-2026", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("label")
+@_pair_option
 @changes
 @with_token_options
-def rename_key(session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str) -> int:
+def rename_key(
+    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, *, pair: bool
+) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    name = choice.key_name(key)
+    pick, names = _choose_keys(choice, (key,), "", _one_of_equal_keys)
     wanted = {"label": label.encode(errors="surrogateescape")}
     return run_change(
         session,
         options,
         lambda: session.connection.use(KeyChange).plan_set(
-            _scope(choice, [name]), lambda keys: [_one_of_equal_keys(name, keys)], wanted, seconds=choice.seconds
+            _scope(choice, names), _with_halves(pick) if pair else pick, wanted, seconds=choice.seconds
         ),
     )
 
@@ -201,6 +230,8 @@ def copy_keys(
     another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=source, time_limit=_LOOKUP_SECONDS)
+    if is_id(source) and all(each.name != source for each in session.connection.context.tokens):
+        choice = replace(choice, cluster=source, name=None)
     if replicate:
         wanted = _choose_keys(choice, keys, terms)[0] if keys or terms else None
         return _replicate(session, options, wanted, (source, target), client, admin)
@@ -332,6 +363,22 @@ def _choose_keys(
     return (lambda keys: [each for each in keys if wanted.keeps(searchable(filter_cells(key_row(each))))]), []
 
 
+def _with_halves(pick: ChooseKeys) -> ChooseKeys:
+    """The same choice with the other half of each pair; raises Conflict if that is in doubt."""
+
+    def whole(keys: Sequence[Key]) -> list[Key]:
+        chosen = pick(keys)
+        for key in with_unknown_half(chosen, keys):
+            why = "the token does not show which key belongs to it"
+            raise Conflict(f"cannot find the other half of {key.identity}", why, "name both halves, without --pair")
+        # Public keys last: if the token refuses to change a private key, its pair stays whole.
+        return sorted(
+            (*chosen, *other_halves(chosen, keys)), key=lambda key: key.identity.object_class is ObjectClass.PUBLIC
+        )
+
+    return whole
+
+
 def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
     """The object with this name. Of several, the private or secret key is chosen, unless the name gives a class."""
     alone = name.uri.object_class is not None or sum(name.fits(each) for each in keys) == 1
@@ -418,22 +465,25 @@ def _cluster_of(session: Session, name: str) -> str:
 
 
 def _copy_end(session: Session, name: str, cluster: str | None) -> CopyEnd:
-    """One end of a copy: a token of the context, or an HSM of the cluster."""
+    """One end of a copy: a token of the context, an HSM, or the first HSM of a cluster."""
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)
     if entry is not None:
         (replica,) = named(connection.token_replicas(), [name])
         return CopyEnd(replica=replica, serial=entry.serial, cluster_id=entry.cluster or None)
-    if not name.startswith("hsm-"):
+    if not name.startswith("hsm-") and not is_id(name):
         known = ", ".join(entry.name for entry in connection.context.tokens) or "none"
         raise Conflict(
             f"unknown token {name}",
             f"the context has {known}",
-            "hsmctl token list; for an HSM, give its hsm- id; for a cloned cluster, add --replicate",
+            "hsmctl token list; for an HSM or a cluster, give its id; for a cloned cluster, add --replicate",
         )
-    found = connection.account.only(cluster)
-    (replica,) = named(connection.replicas(found), [name])
+    found = connection.account.only(name if is_id(name) else cluster)
+    replicas = connection.replicas(found)
+    if not (fitting := [each for each in replicas if not each.absent] if is_id(name) else named(replicas, [name])):
+        raise no_hsm_error()
+    replica = fitting[0]
     return CopyEnd(replica=replica, cluster_id=found.cluster_id, lab=connection.in_lab)
 
 

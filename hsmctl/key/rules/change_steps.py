@@ -16,7 +16,7 @@ from typing import Any, Self
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
-from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 
@@ -135,6 +135,13 @@ def change_step(key: Key, at: ChangedToken, wanted: Mapping[str, bool | bytes], 
     inputs = {**key_inputs(key), **at.inputs, **change.stored()}
     told = {f"set:{name}": value.hex() if isinstance(value, bytes) else str(value) for name, value in wanted.items()}
     return Step(action=KeyAction.CHANGE_KEY, says=says, inputs={**inputs, **told})
+
+
+def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:
+    """Those of the wanted attributes that belong to this half of a pair."""
+    is_public = half.identity.object_class is ObjectClass.PUBLIC
+    public, both = POSSIBLE_USES[ObjectClass.PUBLIC], ("label", "modifiable", "copyable", "destroyable")
+    return {name: value for name, value in wanted.items() if name in both or (name in public) is is_public}
 
 
 def attributes_of_inputs(inputs: Mapping[str, str]) -> dict[str, bool | bytes]:
