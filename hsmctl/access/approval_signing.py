@@ -48,7 +48,7 @@ class ApprovalSigner(Service):
     def _check_key(self, bundle: ApprovalBundle, name: str, key: str) -> None:
         """Refuse a signature that the HSMs would refuse: the requester's machine or this one knows the user's key."""
         if bundle.approvers and name not in bundle.approvers:
-            why = f"the approvers are {', '.join(bundle.approvers)}"
+            why = f"the registered approvers are {', '.join(bundle.approvers)}"
             raise Conflict(
                 f"{name} cannot approve", why, f"hsmctl quorum register {shell_word(name)}, then ask for a new bundle"
             )

@@ -70,7 +70,7 @@ class CertificatePaths:
             if path.split() != [path]:
                 raise UsageError(f"{host}: {path}", "hsmctl cannot pass on a path with a blank", "choose another path")
             if not path.startswith("/"):
-                raise UsageError(f"{host}: {path}", "the path is relative", "give the whole path on that host")
+                raise UsageError(f"{host}: {path}", "the path is relative", "give the absolute path on that host")
         return CertificatePaths(*paths)
 
 
@@ -191,7 +191,7 @@ def _run_configure(host: str, component: str, *options: str) -> Step:
 
 def _restrict_mode(host: str, path: str) -> Step:
     path = absolute(path) if host == LOCAL else path
-    return _step(AccessAction.CLOSE_FILE, f"allow only the owner to change {path}", FileInputs(host=host, path=path))
+    return _step(AccessAction.CLOSE_FILE, f"make {path} writable by its owner only", FileInputs(host=host, path=path))
 
 
 def _step(action: str, says: str, inputs: Inputs, effect: Effect = Effect.CHANGE) -> Step:
@@ -397,7 +397,7 @@ class ClientSetups(Service):
         state = self.connection.clients.look(wanted.host)
         wrong = [each.name for each in state.components if each.own_tool and not _is_set(each, wanted)]
         if wrong:
-            why = f"still not configured correctly: {', '.join(wrong)}"
+            why = f"the configuration is still wrong: {', '.join(wrong)}"
             raise Partial(state.host, why, f"hsmctl client check {shell_word(state.host)}")
         return {"client": state.host}
 

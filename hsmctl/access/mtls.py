@@ -56,12 +56,19 @@ _WHATS: Mapping[str, str] = {
     ANCHORS: "every HSM has the trust anchors",
     LASTING: f"trust anchors are valid for {LEAST_LIFE.days} more days",
     HOSTS: f"{LEAST_HOSTS} client hosts present a certificate that is valid for {LEAST_LIFE.days} more days",
-    ADMIN: "the user admin can act",
+    ADMIN: "the user admin can log in on every HSM",
+}
+_PROBLEMS: Mapping[str, str] = {
+    KMS: "a KMS key store uses the cluster",
+    ANCHORS: "the trust anchors are not on every HSM",
+    LASTING: f"a trust anchor expires within {LEAST_LIFE.days} days",
+    HOSTS: f"{LEAST_HOSTS} client hosts must present a certificate that is valid for {LEAST_LIFE.days} more days",
+    ADMIN: "the user admin cannot log in on every HSM",
 }
 _FIXES: Mapping[str, str] = {
     KMS: "mTLS cannot be enforced on a cluster that KMS uses",
     ANCHORS: "hsmctl mtls register FILE",
-    LASTING: "register an anchor with a later expiry, then configure certificates of it on the clients",
+    LASTING: "register a trust anchor that expires later, then give the clients certificates issued by it",
     HOSTS: "run for each host: hsmctl client configure HOST --client-cert PATH --client-key PATH",
     ADMIN: "hsmctl user list",
 }
@@ -149,7 +156,11 @@ class MutualTls(AdminPlans):
         certificate = _certificates().anchor(path)
         known = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
         if certificate.strip() not in known and len(known) >= MAX_ANCHORS:
-            raise Conflict("no more trust anchors", f"a cluster can have {MAX_ANCHORS}", "hsmctl mtls deregister 0x…")
+            raise Conflict(
+                "the trust anchor limit is reached",
+                f"a cluster can have at most {MAX_ANCHORS}",
+                "hsmctl mtls deregister 0x…",
+            )
         inputs = AnchorInputs(certificate=certificate)
         register = access.step(
             AccessAction.REGISTER_ANCHOR, f"register {path} as a trust anchor", Effect.CHANGE, inputs
@@ -189,7 +200,7 @@ class MutualTls(AdminPlans):
         says = "require a client certificate" if tightens else "allow connections without a client certificate"
         step = access.step(AccessAction.SET_ENFORCEMENT, says, effect, EnforcementInputs(level=level))
         extra = tuple(self._interlock(key, cluster, access) for key in _INTERLOCKS) if tightens else ()
-        warnings = ("connections without a client certificate are dropped at once",) if tightens else ()
+        warnings = ("connections without a client certificate are dropped immediately",) if tightens else ()
         plan = self._plan(cluster, access, f"mTLS enforcement: {level}", (step,), _EFFECTS, warnings)
         return replace(plan, preconditions=(*plan.preconditions, *extra, *((sources,) if tightens else ())))
 
@@ -202,10 +213,10 @@ class MutualTls(AdminPlans):
         inputs = InterlockInputs.of(precondition.inputs)
         cluster = self.account.cluster(inputs.cluster_id)
         try:
-            wrong = self._wrong(precondition.key, cluster, inputs.host)
+            wrong, problem = self._wrong(precondition.key, cluster, inputs.host), _PROBLEMS[precondition.key]
         except HsmctlError as error:
-            wrong = f"unknown: {error}"
-        return replace(precondition, holds=not wrong, why=wrong, fix=_FIXES[precondition.key])
+            wrong, problem = f"unknown: {error}", f"cannot check that {precondition.what}"
+        return replace(precondition, holds=not wrong, problem=problem, why=wrong, fix=_FIXES[precondition.key])
 
     def _wrong(self, key: str, cluster: Cluster, host: str) -> str:
         """Why a precondition is not met; empty if it is met."""
@@ -238,7 +249,7 @@ class MutualTls(AdminPlans):
             with self.connection.console.open(cluster_id, host) as console:
                 entry = console.configuration().of(cluster_id)
                 if entry is None or not entry.client_certificate:
-                    return "no client certificate in its configuration"
+                    return "no client certificate is configured"
                 pem = self.connection.clients.read(host, entry.client_certificate)
                 _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
                 return "" if console.hsms() else "not connected to any HSM"

@@ -55,7 +55,7 @@ class Passwords(Service):
 
     def says(self, place: str, user: str) -> str:
         """The place, for plans and messages."""
-        return "the source that the context names" if place == FROM_CONTEXT else self.storage(place, user).says
+        return "the source set in the context" if place == FROM_CONTEXT else self.storage(place, user).says
 
     def has(self, place: str, user: str) -> bool:
         """Whether the place holds a password."""
@@ -105,20 +105,24 @@ class Passwords(Service):
         found = yield from until(
             storage.read,
             lambda found: found is not None,
-            lambda _: f"{storage.says} does not show the password yet",
+            lambda _: f"the password is not yet visible in {storage.says}",
             clock=self.clock,
             every=min(1.0, self.connection.poll_interval),
             limit=_VISIBLE_WITHIN,
         )
         if found != password:
-            raise Conflict(storage.says, "somebody else has saved another password there", "find out who")
+            raise Conflict(
+                storage.says,
+                "someone else has saved a different password there",
+                "find out who saved it before you continue",
+            )
         return password
 
     def _typed(self, user: str) -> Secret:
         password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user))
         check_password(password.reveal())
         if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True)) != password:
-            raise UsageError(f"the new password of {user}", "the two entries differ", "try again")
+            raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password
 
 

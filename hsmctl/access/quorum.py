@@ -126,7 +126,7 @@ class Quorums(AdminPlans):
         """
         state = self.state(cluster, access.host)
         check_value(state.admins, state.values, service, value)
-        says = f"set the approvals for {service} to {_said(approvals(value))} (now {_said(state.values[service])})"
+        says = f"set the {service} quorum to {_said(approvals(value))} (currently {_said(state.values[service])})"
         step = access.step(
             AccessAction.SET_QUORUM, says, Effect.CHANGE, QuorumValueInputs(service=service, value=value)
         )
@@ -178,4 +178,4 @@ def _open_to_one(values: QuorumValues, service: QuorumTopic, value: int) -> tupl
     """A warning if one admin alone could switch the new quorum off again."""
     if service is QuorumTopic.QUORUM or not approvals(value) or values.get(QuorumTopic.QUORUM) != 0:
         return ()
-    return (f"one admin alone can undo this until the quorum values are protected: hsmctl quorum set quorum {value}",)
+    return (f"a single admin can undo this until quorum changes also need approval: hsmctl quorum set quorum {value}",)

@@ -42,7 +42,7 @@ class Rechecks(Service):
         try:
             ids = [plan.cluster_id] if plan.cluster_id else self._clusters_of(plan)
         except HsmctlError as error:
-            _logger.info("the known problems were not checked again: %s", error)
+            _logger.info("could not recheck the known problems: %s", error)
             return
         for cluster_id in ids:
             if plan.noun != "key" or _is_about_one_of(plan, recall(self.connection.history, cluster_id)):
@@ -72,7 +72,7 @@ class Rechecks(Service):
                 seen = seen_in(checks.check(cluster, levels, deadline=deadline, every_user=True))
                 remember(self.connection.history, cluster_id, seen, self.clock.now())
         except HsmctlError as error:
-            _logger.info("the known problems of %s were not checked again: %s", cluster_id, error)
+            _logger.info("could not recheck the known problems of %s: %s", cluster_id, error)
 
     def _clusters_of(self, plan: Plan) -> Sequence[str]:
         """A plan for a client host names no cluster."""

@@ -212,7 +212,9 @@ class UserAccounts(AdminPlans):
             raise Denied(f"user {KMS_USER}", "KMS cannot use a user who ever had MFA", "enable MFA for other users")
         key = planned_key(key)
         inputs = MfaInputs(name=user.name, role=_role(user), key=key)
-        enrol = access.step(AccessAction.ENROL_MFA, f"enrol {key} as the MFA key of {user.name}", Effect.CHANGE, inputs)
+        enrol = access.step(
+            AccessAction.ENROL_MFA, f"register {key} as the MFA key of {user.name}", Effect.CHANGE, inputs
+        )
         steps = (enrol, _check_step(access, user.name))
         return self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
 
@@ -239,7 +241,7 @@ class UserAccounts(AdminPlans):
         user = find(users, name)
         _check_order(users, access.admin)
         if Trouble.ROLE in user.troubles and role is None:
-            raise UsageError(f"user {user.name}", "HSMs disagree about its role", "give the correct role with --role")
+            raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
         steps = (*_repair_steps(access, user, role), _check_step(access, user.name))
         return self._user_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
 
@@ -283,7 +285,7 @@ class UserAccounts(AdminPlans):
         elif new.sink:
             password = self.use(Passwords).saved(new.sink, name)
         else:
-            yield f"{name} exists on some HSMs: enter its current password, so that all HSMs have the same"
+            yield f"{name} already exists on some HSMs: enter its current password, so that it is the same on all"
             password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name))
         yield from self._approved(step, lambda session, approval: session.create_user(name, role, password, approval))
         return {"user": name}
@@ -348,7 +350,7 @@ class UserAccounts(AdminPlans):
         if bool(wanted.gone) == (user is not None) or (user and user.coverage != FULL):
             said = f"coverage {user.coverage}" if user else "the user does not exist"
             raise Partial(
-                f"user {name}", f"not every HSM has the change: {said}", f"hsmctl user repair {shell_word(name)}"
+                f"user {name}", f"the change is not on every HSM: {said}", f"hsmctl user repair {shell_word(name)}"
             )
         again = self.clock.now() + AGAIN
         return {"coverage": user.coverage if user else "gone", "look_again_at": f"{again:%Y-%m-%d %H:%M} UTC"}
@@ -418,7 +420,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
     if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE} & set(user.troubles):
         return _password_steps(access, user)[:-1]
     fix = f"hsmctl {user.troubles[0].repair} {shell_word(user.name)}" if user.troubles else "hsmctl user list"
-    raise Conflict(f"user {user.name}", "; ".join(user.troubles) or "it has no problem", fix)
+    raise Conflict(f"user {user.name}", user.problems or "it does not need a repair", fix)
 
 
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
@@ -469,7 +471,7 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
 def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
     """What remains to be done afterwards: an approver must register again, and KMS must know its user's password."""
     approver = f"{effects.loses} must register as an approver again afterwards: hsmctl quorum register {effects.loses}"
-    kms = "KMS must know this password before it can connect: hsmctl kms store repair --ask-password"
+    kms = "KMS needs this password before it can connect: hsmctl kms store repair --ask-password"
     return (*((approver,) if effects.loses else ()), *((kms,) if effects.user == KMS_USER else ()))
 
 
@@ -495,4 +497,4 @@ def _check_order(users: Sequence[HsmUser], admin: str) -> None:
     if not find(users, admin).sound:
         others = [each.name for each in users if each.sound and each.role == Role.ADMIN]
         fix = f"--admin {shell_word(others[0])}" if others else "restore a backup: every admin has a problem"
-        raise Conflict(f"admin {admin}", "it needs a repair itself; another admin must repair it first", fix)
+        raise Conflict(f"admin {admin}", "this admin is inconsistent too; another admin must repair it first", fix)

@@ -125,9 +125,9 @@ class _Prover:
         if key["class"] == _CERTIFICATE:
             return _proof_of("certificate", self._reader.values["value"] or b"")
         if key["class"] not in (_PRIVATE, _SECRET):
-            return _no_proof("it is nothing that can be used")
+            return _no_proof("it is not a usable key")
         if self._only is not None and _name(key) not in self._only:
-            return _no_proof("it was not asked for")
+            return _no_proof("the rule was not selected")
         ways = _allowed_ways(key["class"], key["key_type"], key["attributes"])
         if not ways or _is(key, "always_authenticate"):
             return _no_proof(_why_not(key))
@@ -175,7 +175,7 @@ class _Prover:
         parts = (self._reader.values[name] or b"" for name in ("modulus", "public_exponent"))
         modulus, exponent = (part.lstrip(b"\0") for part in parts)
         if not exponent or len(modulus) < _OAEP_BYTES:
-            raise Refused("", "the key does not show its modulus")
+            raise Refused("", "the key does not expose its modulus")
         block = int.from_bytes(_oaep(given, len(modulus)), "big")
         encrypted = pow(block, int.from_bytes(exponent, "big"), int.from_bytes(modulus, "big"))
         sha1 = bytes((_WORD * 5)(0x220, 1, 1, 0, 0))  # CKM_SHA_1, CKG_MGF1_SHA1, CKZ_DATA_SPECIFIED, no label
@@ -221,9 +221,9 @@ def _why_not(key: Mapping[str, Any]) -> str:
     if _is(key, "always_authenticate"):
         return "it asks for the PIN at every use"
     if (key["class"], key["key_type"]) not in _WAYS:
-        return "there is no proof for keys of its type"
+        return "keys of this type cannot be verified cryptographically"
     uses = [use for use in _USES if _is(key, use)]
-    return f"it can only {' and '.join(uses)}" if uses else "it may not be used for anything"
+    return f"it can only {' and '.join(uses)}" if uses else "it has no permitted uses"
 
 
 def _oaep(message: bytes, size: int) -> bytes:

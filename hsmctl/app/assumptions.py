@@ -110,7 +110,7 @@ class Assumptions:
     def _run(self, tests: dict[str, Callable[[], Tested]]) -> dict[str, Tested]:
         now = self._clock.monotonic()
         if now >= self._end:
-            return dict.fromkeys(tests, _not_tested("the time limit is over", "allow more time with --timeout"))
+            return dict.fromkeys(tests, _not_tested("timed out", "allow more time with --timeout"))
         deadline = min(self._end, now + _SECONDS)
         outcomes = dict(each(list(tests), lambda name: tests[name](), clock=self._clock, deadline=deadline))
         return {name: _result(outcomes[name]) for name in tests}
@@ -186,7 +186,7 @@ class Assumptions:
             return _holds(f"{unreadable:,} of {total:,} entries have an unknown format", holds=False)
         new = _matching(r"CN_[A-Z0-9_]{1,40}", {entry.opcode for entry in read.entries} - OPCODES.keys())
         says = f"read {counted(len(read.entries), 'event')} of one HSM in the expected format"
-        return Tested(FindingLevel.OK, f"{says}; shown by name only: {new}" if new else says)
+        return Tested(FindingLevel.OK, f"{says}; not decoded, shown by name only: {new}" if new else says)
 
     def _cloudtrail(self) -> Tested:
         now = self._clock.now()
@@ -199,7 +199,7 @@ class Assumptions:
     def _quotas(self) -> Tested:
         placement = self._connection.use(AwsClusterPlacement)
         if placement.quota().documented or placement.hsm_quota().documented:
-            says = "Service Quotas gave no values, so the documented defaults are used"
+            says = "Service Quotas returned no values, so the documented defaults are used"
             return Tested(FindingLevel.WARN, says, "aws service-quotas list-service-quotas --service-code cloudhsm")
         return Tested(FindingLevel.OK, "Service Quotas has the quotas of clusters and HSMs")
 
@@ -245,9 +245,9 @@ class Assumptions:
             self._login_failed = False
             keys, total = session.keys()
         if not keys:
-            return _not_tested("the crypto user sees no keys")
+            return _not_tested("no keys are visible to the crypto user")
         if total not in (None, len(keys)):
-            return Tested(FindingLevel.WARN, f"key list gave {len(keys):,} of {total:,} keys", "try again")
+            return Tested(FindingLevel.WARN, f"key list returned {len(keys):,} of {total:,} keys", "try again")
         self._keys = sum(key.token for key in keys)
         if vague := sum(key.coverage not in (FULL, INCONSISTENT) for key in keys):
             return _holds(f"key list lacks the coverage of {vague:,} of {len(keys):,} keys", holds=False)
@@ -342,7 +342,7 @@ def _result(outcome: Outcome[Tested]) -> Tested:
     why = {
         ExitCode.USAGE: "a setting is invalid or missing",
         ExitCode.DENIED: f"{_action(error)} was denied",
-        ExitCode.CONFLICT: "something that it needs is missing",
+        ExitCode.CONFLICT: "a prerequisite is missing",
         ExitCode.DEVICE: "the HSM returned an error",
     }.get(error.exit_code, "there was no usable answer")
     code = _matching(r"CKR_[A-Z_]{1,40}", [error.ckr]) if isinstance(error, DeviceError) else ""

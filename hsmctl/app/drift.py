@@ -50,7 +50,7 @@ class Drift(Service):
         try:
             more = within(lambda: tuple(self._warnings(plan)), "CloudTrail", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
-            more = (f"UNKNOWN whether another tool manages {plan.target}: {error}",)
+            more = (f"could not check whether another tool manages {plan.target}: {error}",)
         return replace(plan, warnings=(*plan.warnings, *more))
 
     def _warnings(self, plan: Plan) -> Iterator[str]:

@@ -29,7 +29,7 @@ from hsmctl.sync.repair import RepairAction
 from hsmctl.token.rules.key import PAIRED, Identity, ObjectClass
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
-_NO_PRICE = "no charge known"
+_NO_PRICE = "no known charge"
 _ONLY_HSMS = "only its HSMs are billed"
 _PAIR = (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
 _DELETIONS = (
@@ -153,7 +153,7 @@ class _Rules:
             ClusterAction.DELETE_CLUSTER,
         )
         if cleans or any(each.changed and each.step.action == ClusterAction.CREATE_HSM for each in steps):
-            says = f"backups of {name}, which hold every key"
+            says = f"backups of {name}, which contain all its keys"
             yield LeftBehind(kind="backup", says=says, certain=False), BackupAction.DELETE_BACKUP
 
     def _is(self, action: str, state: StepState) -> bool:
@@ -190,7 +190,7 @@ class _Rules:
 
     def _backup_copy(self, record: StepRecord) -> LeftBehind:
         source, region = record.step.inputs["backup"], record.step.inputs["region"]
-        says = f"copy of {source} in {region}, which holds every key and never expires"
+        says = f"copy of {source} in {region}, which contains all keys and never expires"
         if name := self.operation.found.get("copy_id"):
             remove = self._command("backup", "delete", name, region=region)
             return LeftBehind(kind="backup", says=f"{name}, the {says}", remove=remove)
@@ -261,7 +261,7 @@ class _Rules:
             return None
         one = json.loads(record.step.inputs["integration"])
         folder = f"/etc/hsmctl/integrations/.{one['name']}.before"
-        says = f"copies of the earlier files in {folder} on {one['host']}"
+        says = f"copies of the previous files in {folder} on {one['host']}"
         if record.step.inputs["before"] and not record.step.inputs["removes"]:
             return LeftBehind(kind="file", says=f"{says}; keep them until the service works")
         remove = f"sudo rm -r {shlex.quote(folder)}"

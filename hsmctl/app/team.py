@@ -123,8 +123,10 @@ class Team(Service):
     @property
     def _shared(self) -> SharedState:
         if isinstance(self.connection.state, LocalState):
-            hint = toml_hint("name a bucket (see hsmctl help team)", "state")
-            raise Conflict("no shared state", "locks, holds and the journal are on this machine only", hint)
+            hint = toml_hint("set an S3 bucket in the context (see hsmctl help team)", "state")
+            raise Conflict(
+                "no shared state is configured", "locks, holds and the journal exist only on this machine", hint
+            )
         return self.connection.state
 
     def _status(self, key: str | None, locks: tuple[TeamLock, ...] | None) -> TeamStatus:

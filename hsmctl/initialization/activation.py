@@ -89,11 +89,11 @@ class Activations(Service):
                 f"{cluster.cluster_id} is {cluster.state}", "only INITIALIZED clusters can be activated", fix
             )
         if not first or not second or first == second:
-            why = "two admins need two different places" if first else "--sink is missing"
+            why = "the two admin passwords must be saved in different places" if first else "--sink is missing"
             hint = "--sink file:/media/a/admin --second-sink file:/media/b/admin2"
             raise UsageError("where to save the passwords", why, hint)
         if not name or len(name) > _NAME_LENGTH or name == FIRST_ADMIN or ":" in name:
-            why = "the name has 1 to 31 characters, no colon, and is not admin"
+            why = "the name must have 1 to 31 characters, contain no colon and differ from admin"
             raise UsageError(f"second admin {name}", why, "--second-admin anna")
         for word, user in ((first, FIRST_ADMIN), (second, name)):
             self.use(Passwords).storage(word, user).check_free()
@@ -149,7 +149,7 @@ class Activations(Service):
 
     def _prove(self, step: Step, found: StepResults) -> Wait[StepResults]:
         admin = AdminLogin.of(step.inputs)
-        yield f"logging {admin.name} in once"
+        yield f"testing the login of {admin.name}"
         password = self._read(admin.sink, admin.name)
         self.use(CliActivation).login(self.account.cluster(found["cluster_id"]), admin.name, password)
         return {}

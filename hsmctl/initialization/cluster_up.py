@@ -172,7 +172,7 @@ class ClusterUp(Service):
         stored = self.connection.initializations.document(cluster.cluster_id, ANCHOR) if self._signer(cluster) else None
         if needs_signature(cluster):
             if not named:
-                raise UsageError("no CA given", "the CSR needs a CA that signs it", _CA_HINT)
+                raise UsageError("no CA given", "a CA is needed to sign the CSR", _CA_HINT)
             return stored or (None if named["ca"] == "new" else authorities.open(named).certificate())
         for pem in (stored, authorities.known_certificate(named), self._context_ca(), *state.ca_files.values()):
             if pem and self._issued(pem, cluster):
@@ -196,7 +196,7 @@ class ClusterUp(Service):
         passwords, context, fresh = self.use(Passwords), self.context, needs_activation(cluster)
         if not context.user or context.password is None:
             fix = ADD_CRYPTO_USER
-            raise UsageError("no crypto user", f"context {context.name} does not name one with its password", fix)
+            raise UsageError("no crypto user", f"context {context.name} has no crypto user with a password", fix)
         name, second = check_name(context.user), check_name(request.second_admin)
         first = passwords.place(FIRST_ADMIN, request.sink)
         if not first and self.connection.in_lab:
@@ -206,7 +206,7 @@ class ClusterUp(Service):
             fix = (
                 '--sink secretsmanager:hsm/admin, or passwords.admin = { secretsmanager = "hsm/admin" } in the context'
             )
-            raise UsageError("no place for the admin's password", "it is saved before it is set", fix)
+            raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
         wanted = [(FIRST_ADMIN, Role.ADMIN, first)]
         if place := passwords.place(second, request.second_sink):
             wanted.append((second, Role.ADMIN, place))
@@ -252,8 +252,8 @@ class ClusterUp(Service):
             yield Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}")
         if own and not (anchor and checker.fingerprint(own) == checker.fingerprint(anchor)):
             yield Precondition(
-                what="customer_ca of the context is this CA",
-                problem="customer_ca of the context is another CA",
+                what="the context's customer_ca is this CA",
+                problem="the context's customer_ca is a different CA",
                 holds=False,
                 why=str(self.context.customer_ca),
                 fix="set customer_ca to a file that does not exist yet: the CA's certificate is written there",
@@ -279,7 +279,7 @@ class ClusterUp(Service):
                 problem="the context would not include the cluster",
                 holds=False,
                 why=f"it is limited to {', '.join(self.context.clusters)}",
-                fix="use a context without the setting clusters",
+                fix="use a context without a clusters setting",
             )
 
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:
@@ -299,9 +299,12 @@ class ClusterUp(Service):
             if all(user.role is not Role.ADMIN for user in target.users):
                 yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"
         if request.hsms < (had := len(existing_hsms(cluster))):
-            yield f"its {had} HSMs all stay; see hsmctl cluster scale {cluster.cluster_id} --to {request.hsms}"
+            yield (
+                f"its {had} HSMs are all kept; to remove some: hsmctl cluster scale {cluster.cluster_id} --to "
+                f"{request.hsms}"
+            )
         elif request.hsms == 1:
-            yield "with one HSM, clients refuse to create and use keys unless their availability check is off"
+            yield "with one HSM, clients cannot create or use keys unless the key availability check is disabled"
 
     def _cost(self, more: int) -> str:
         if more <= 0:
@@ -325,9 +328,13 @@ def _cluster_checks(cluster: Cluster, mode: str) -> Iterator[Precondition]:
     """What keeps a cluster that exists from becoming the one that was asked for."""
     name = cluster.cluster_id
     if mode and cluster.mode and cluster.mode.upper() != mode:
-        fix = "leave out --mode, or choose another name for a new cluster"
+        fix = "omit --mode, or choose another name for a new cluster"
         yield Precondition(
-            what=f"{name} is {mode}", holds=False, why=f"it is {cluster.mode}, which cannot be changed", fix=fix
+            what=f"{name} is {mode}",
+            problem=f"{name} is not {mode}",
+            holds=False,
+            why=f"it is {cluster.mode}, which cannot be changed",
+            fix=fix,
         )
     for hsm in cluster.hsms:
         if hsm.state is HsmState.DEGRADED:

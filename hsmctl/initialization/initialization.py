@@ -153,7 +153,7 @@ class Initializations(Service):
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}",
                 "only an UNINITIALIZED cluster can be initialized",
-                where.next,
+                f"hsmctl status {cluster.cluster_id}" if cluster.state is ClusterState.ACTIVE else where.next,
             )
         first = () if cluster.hsms else add_steps(cluster, emptiest_zones(cluster, 1))
         steps = (*first, fetch_step(), verify_step(identity), sign_step(named, self.use(NamedAuthorities).words(named)))
@@ -250,8 +250,8 @@ class Initializations(Service):
         if shown and self._certificates.fingerprint(shown) != ours:
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}",
-                "it was initialized with another certificate than the one signed here",
-                "find the InitializeCluster event in CloudTrail: it names the caller",
+                "it was initialized with a different certificate from the one signed here",
+                "look up the caller in the InitializeCluster event in CloudTrail",
             )
         return {}
 

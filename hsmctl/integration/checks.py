@@ -29,7 +29,7 @@ class IntegrationChecks(Service):
         deadline, listing = clock.monotonic() + seconds, self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
         chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
         if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):
-            raise Conflict(f"no integration {min(missing)}", "no host has it", "hsmctl integration list")
+            raise Conflict(f"no integration {min(missing)}", "it is not on any client host", "hsmctl integration list")
         # Passwords are read here, because a prompt cannot be shared by threads.
         access = {name: self._access(one, password_file) for name, one in chosen.items()}
         done = dict(

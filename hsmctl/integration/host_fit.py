@@ -24,7 +24,7 @@ def with_product(integration: Integration, host: ServiceHost) -> Integration:
     if integration.product is Product.ORACLE:
         return replace(integration, home=integration.home or _oracle_home(host), user=integration.user or "oracle")
     if not integration.user:
-        raise UsageError("which user runs the program?", "only that account can read the PIN", "--user NAME")
+        raise UsageError("no service account given", "hsmctl must know which account may read the PIN", "--user NAME")
     return integration
 
 
@@ -58,5 +58,7 @@ def _with_server(integration: Integration, host: ServiceHost) -> Integration:
 def _oracle_home(host: ServiceHost) -> str:
     homes = homes_in(host.files.read(["/etc/oratab"]).get("/etc/oratab", HostFile()).content)
     if len(homes) != 1:
-        raise UsageError("which ORACLE_HOME?", f"/etc/oratab names {', '.join(homes) or 'none'}", "--home FOLDER")
+        raise UsageError(
+            "cannot choose ORACLE_HOME", f"/etc/oratab names {', '.join(homes) or 'none'}", "--home FOLDER"
+        )
     return homes[0]

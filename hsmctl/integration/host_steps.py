@@ -104,7 +104,7 @@ class ServiceHostStep:
             references = hsm.references(after.keys) if after.library in BY_REFERENCE else None
             parts = parts_of(after, hsm.pin, values, references)
         present = files.read(change.paths, dangling=True)
-        required(NO_FILE_REPLACED, [foreign_finding(one, foreign_files(one, parts, installed, present))]).check()
+        required(*NO_FILE_REPLACED, [foreign_finding(one, foreign_files(one, parts, installed, present))]).check()
         self._check_sites(installed)
         files.write(file_changes(one.name, own_parts(change.before, present), parts, present))
         self._run(key_store_commands(after) if after else ())
@@ -143,7 +143,7 @@ class ServiceHostStep:
             raise Conflict(f"{one.host} does not have the files that the operation saved", f"no {change.saved}", hint)
         if self._installed() not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
-            raise Conflict(f"{one} has changed", "its record is not the one that the plan was made for", hint)
+            raise Conflict(f"{one} has changed", "its record has changed since the plan was made", hint)
 
     def _installed(self) -> Integration | None:
         """The record on the host; it is the plan's own if the two are written alike."""
@@ -163,19 +163,19 @@ class ServiceHostStep:
 
     def _check_sites(self, installed: Integration | None) -> None:
         if (after := self.change.after) and after.product in SERVERS:
-            required(NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
+            required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
 
     def _take_back(self) -> str:
         """Put back the files and the state of the service; returns what the operator must know."""
         change, one = self.change, self.change.integration
         self._restore_files()
-        told = "the earlier files are back; correct the cause and run the command again"
+        told = "the previous files were restored; fix the cause and run the command again"
         try:
             self._restore_token()
             if self.step.action in (IntegrationAction.RESTART_SERVICE, IntegrationAction.CHECK_SERVICE):
                 self._run(service_commands(one, "restart" if change.running else "stop"))
         except Conflict as error:
-            told = f"the earlier files are back, but the service may be down: {error}"
+            told = f"the previous files were restored, but the service may be down: {error}"
         self._discard(change.before)
         return told
 

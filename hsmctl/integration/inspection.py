@@ -125,9 +125,9 @@ class IntegrationInspection:
         elif one.product is Product.ORACLE:
             return
         elif self._stored_pin == Secret(hsm.pin):
-            yield ok("PIN", "the HSM accepts the PIN that is on the host")
+            yield ok("PIN", "the HSM accepts the PIN stored on the host")
         else:
-            yield bad("PIN", f"{one.path('pin')} is not the PIN that the HSM accepts; a restart can lock the user", fix)
+            yield bad("PIN", f"the HSM does not accept the PIN in {one.path('pin')}; a restart can lock the user", fix)
 
     def _access(self, needed: Sequence[str]) -> Iterator[Finding]:
         one = self.one
@@ -157,7 +157,7 @@ class IntegrationInspection:
         """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""
         tests, what = list(configuration_tests(self.one)), "next start"
         if tests and not safe:
-            yield unknown(what, "not tested while the PIN, a file or its rights are in doubt")
+            yield unknown(what, "skipped until the problems with the PIN, files or permissions are fixed")
         elif tests:
             try:
                 with redacted_values(self.connection, self.host, self.one):
@@ -165,7 +165,7 @@ class IntegrationInspection:
                         self.host.run(test)
                 yield ok(what, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
             except Conflict as error:
-                yield bad(what, str(error), "correct that before the service is restarted")
+                yield bad(what, str(error), "fix this before the service is restarted")
 
     def _library_copy(self) -> Finding:
         one, copy = self.one, oracle.library_copy(self.one)
@@ -183,8 +183,8 @@ class IntegrationInspection:
         )
         seen = self._first_seen(keys)
         for label in sorted(seen.keys() - {text(key.label) for key in keys}):
-            says = f"{label}, which was seen on {seen[label]:%Y-%m-%d}, is no longer listed"
-            yield bad("master key", says, "do not stop the database; keep every backup of the cluster from before")
+            says = f"{label} was present on {seen[label]:%Y-%m-%d} but is no longer listed"
+            yield bad("master key", says, "do not stop the database, and keep all earlier backups of the cluster")
         if not seen:
             says = f"the crypto user has no key whose label begins with {text(oracle.MASTER_KEY)}"
             yield bad("master key", says, oracle.next_statements(one.crypto_user)[0])
@@ -192,7 +192,7 @@ class IntegrationInspection:
         if keys and one.cluster_id:
             yield oracle.backup_finding(max(seen.values()), self.connection.aws.plane.backups(one.cluster_id))
         elif keys:
-            yield warn("backup", f"hsmctl cannot see backups of {one.token}", "check them with the tools of its vendor")
+            yield warn("backup", f"hsmctl cannot see backups of {one.token}", "check them with the vendor's tools")
 
     def _first_seen(self, keys: Sequence[Identity]) -> Mapping[str, datetime]:
         """When each master key of the database was first listed, by label; new ones are noted in the journal."""

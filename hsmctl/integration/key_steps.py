@@ -89,13 +89,19 @@ class KeyPlanner:
         now = self.connection.clock.now()
         for key in (each for each in integration.keys if each.identity in self.hsm.listed):
             if integration.product in CERTIFIED:
-                yield required(f"{key.label} can sign", [signing_finding(self.hsm.listed[key.identity])])
+                yield required(
+                    f"{key.label} can sign", f"cannot use {key.label}", [signing_finding(self.hsm.listed[key.identity])]
+                )
             if key.certificate:
                 own = read_certificates(key.certificate, f"the record of {integration}")[0]
                 found = certificate_finding(integration, key, own, self.hsm.public_key(key), now)
-                yield required(f"{key.label} has a valid certificate", [found])
+                yield required(f"{key.label} has a valid certificate", f"{key.label} has no valid certificate", [found])
                 chain = chain_finding(integration, key, key.certificate, now)
-                yield required(f"the chain of {key.label} has no invalid certificate", [chain])
+                yield required(
+                    f"the chain of {key.label} has no invalid certificate",
+                    f"the chain of {key.label} is not valid",
+                    [chain],
+                )
 
     def warnings(self, integration: Integration) -> Iterator[str]:
         """The issuers that are missing."""
@@ -114,7 +120,7 @@ class KeyPlanner:
             if integration.product in CERTIFIED and not key.certificate:
                 yield self._certify(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
-                says = f"store the certificate of {key.label} on the token, instead of one with the same label and id"
+                says = f"store the certificate of {key.label} on the token, replacing any with the same label and id"
                 yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs=inputs)
 
     def _named(self, integration: Integration, name: str) -> ServiceKey:
@@ -135,7 +141,7 @@ class KeyPlanner:
             return ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
         key = self._named(integration, label)
         if key.algorithm != KEY_TYPES[kind]:
-            raise Conflict(f"label {label} is taken", f"that key is {key.algorithm}", "name a key with --key")
+            raise Conflict(f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key")
         return key
 
     def _certified(self, integration: Integration, key: ServiceKey) -> ServiceKey:
@@ -145,7 +151,7 @@ class KeyPlanner:
             return self._from_files(key)
         if not source.chosen and not installed.certificate:
             hint = "--ca-key KEY, --cert FILE, --csr-out FOLDER or --self-signed"
-            raise UsageError(f"{key.label} has no certificate", "no option says where it comes from", hint)
+            raise UsageError(f"{key.label} has no certificate", "no certificate source was given", hint)
         if source.ca_key:
             return replace(
                 key, certificate="", root=root_of(self._ca_certificate(integration), self.connection.clock.now())
@@ -198,7 +204,7 @@ class KeyPlanner:
         source, connection = self.options.certificates, self.connection
         if not integration.server_names:
             raise UsageError(
-                "--ca-key", "it issues certificates for servers", "--server-name NAME, or --csr-out FOLDER"
+                "--ca-key", "it issues only server certificates", "--server-name NAME, or --csr-out FOLDER"
             )
         replicas = find_replicas(connection, "", source.ca_token) if source.ca_token else self.hsm.replicas
         certificates, name = connection.use(KeyCertificates), KeyName.parse(source.ca_key)
@@ -288,11 +294,11 @@ def _service_key(key: Key) -> ServiceKey:
 
 def _check_together(integration: Integration, keys: Sequence[ServiceKey]) -> None:
     if not keys:
-        raise UsageError(f"{integration.name} has no key", "no option names one", "--generate rsa, or --key KEY")
+        raise UsageError(f"{integration.name} has no key", "no key was given", "--generate rsa, or --key KEY")
     if min(len({key.kind for key in keys}), len({key.label for key in keys})) < len(keys):
         why = "an integration has at most one RSA key and one EC key, with different labels"
-        raise UsageError(" and ".join(key.label for key in keys), why, "leave one out")
+        raise UsageError(" and ".join(key.label for key in keys), why, "omit one")
     for key in keys:
         if integration.library is HsmLibrary.SUNPKCS11 and not key.key_id:
-            why = "it has no id, by which SunPKCS11 finds its certificate"
+            why = "it has no id, which SunPKCS11 needs to find its certificate"
             raise Conflict(f"cannot use the key {key.label}", why, "--generate rsa")

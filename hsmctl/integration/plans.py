@@ -42,14 +42,14 @@ _LIBP11_PIN = 32
 """The engine cuts a longer PIN, so every login would count as a wrong one."""
 _WITH_LOGIN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
 _REQUIREMENTS = {
-    "cluster": "the cluster can be read",
-    "client": "the CloudHSM client is configured",
-    "access": "the service's user can load the library",
-    "workers": "the cluster accepts a connection from every worker",
-    "sessions": "every thread can have a session",
-    "Oracle": "AWS supports this release of Oracle",
-    "library": "Oracle finds only one library",
-    "wallet": "the database has no other key store",
+    "cluster": ("the cluster can be read", "cannot read the cluster"),
+    "client": ("the CloudHSM client is configured", "the CloudHSM client is not configured correctly"),
+    "access": ("the service's user can load the library", "the service's user cannot load the library"),
+    "workers": ("the cluster accepts a connection from every worker", "too many worker processes"),
+    "sessions": ("every thread can have a session", "too many threads"),
+    "Oracle": ("AWS supports this release of Oracle", "AWS does not support this release of Oracle"),
+    "library": ("Oracle finds only one library", "Oracle may load the wrong library"),
+    "wallet": ("the database has no other key store", "the database has another key store"),
 }
 
 
@@ -95,7 +95,10 @@ class IntegrationPlans(Service):
             change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
             present = host.files.read(change.paths, dangling=True)
         files = file_changes(name, own_parts(one, present), (), present)
-        kept = (f"{path} stays: hsmctl did not write it" for path in foreign_files(one, parts_of(one), one, present))
+        kept = (
+            f"{path} is kept, because hsmctl did not write it"
+            for path in foreign_files(one, parts_of(one), one, present)
+        )
         warnings = (*_removal_warnings(one), *kept)
         return self._plan(f"remove {one}", change, host_steps(change, files, service), (), warnings)
 
@@ -148,13 +151,13 @@ class IntegrationPlans(Service):
         around = Surroundings(self.connection, host, one)
         found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
         found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
-        needed = [required(_REQUIREMENTS[each.what], [each]) for each in found if each.level is not FindingLevel.WARN]
+        needed = [required(*_REQUIREMENTS[each.what], [each]) for each in found if each.level is not FindingLevel.WARN]
         warnings = [f"{each.says} ({each.fix})" for each in found if each.level is FindingLevel.WARN]
         plan = self._plan(
             f"{'update' if change.before else 'set up'} {one}: {one.product} with {one.library}",
             change,
             (*keys.steps(one), *host_steps(change, files, service)),
-            (*beside, required(NO_FILE_REPLACED, [foreign_finding(one, foreign)]), *needed, *keys.preconditions(one)),
+            (*beside, required(*NO_FILE_REPLACED, [foreign_finding(one, foreign)]), *needed, *keys.preconditions(one)),
             (*told, *warnings, *keys.warnings(one), *_warnings(change, present)),
         )
         own = {path: each for path, each in files.items() if path not in foreign}
@@ -239,7 +242,7 @@ def _wanted(options: IntegrationOptions, before: Integration | None) -> Integrat
 
 def _new(options: IntegrationOptions) -> Integration:
     if options.product is None:
-        why = f"{options.host} does not have it, and a new one needs a product"
+        why = f"it does not exist on {options.host}, and creating it requires --product"
         raise UsageError(f"no integration {options.name}", why, f"--product {'|'.join(Product)}")
     listen = "443" if options.product in SERVERS else ""
     return Integration(name=options.name, host=options.host, product=options.product, listen=listen)
@@ -266,9 +269,16 @@ def _beside_others(
     try:
         sites = other_sites(host, replace(one, shares_port=False, opens_port=False), before)
     except Conflict as error:
-        return one, [required(NO_SITE_HIDDEN, [unread("other sites", error)])], []
-    needed = [required(NO_SITE_HIDDEN, [sites.finding()])]
-    needed += [required(f"clients can reach the site on port {one.port}", [each]) for each in sites.obstacles()]
+        return one, [required(*NO_SITE_HIDDEN, [unread("other sites", error)])], []
+    needed = [required(*NO_SITE_HIDDEN, [sites.finding()])]
+    needed += [
+        required(
+            f"clients can reach the site on port {one.port}",
+            f"clients could not reach the site on port {one.port}",
+            [each],
+        )
+        for each in sites.obstacles()
+    ]
     one = replace(one, shares_port=sites.has_listen, opens_port=sites.lacks_listen)
     return one, needed, list(sites.warnings()) if all(each.holds for each in needed) else []
 
@@ -277,14 +287,14 @@ def _check_alone(one: Integration, present: Sequence[Integration]) -> None:
     for other in (each for each in present if each.name != one.name):
         if (one.unit and one.unit == other.unit) or one.product is other.product is Product.ORACLE:
             what = f"{one.unit or one.product} on {one.host} already has the integration {other.name}"
-            raise Conflict(what, "a service has one library and one PIN", other.command("show"))
+            raise Conflict(what, "a service can use only one library and one PIN", other.command("show"))
         if one.port and one.port == other.port and len({one.address, other.address} - {""}) < 2:
-            raise Conflict(f"port {one.port} is taken", f"{other} listens on it", "--listen PORT")
+            raise Conflict(f"port {one.port} is in use", f"{other} listens on it", "--listen PORT")
 
 
 def _check_service(one: Integration, service: ServiceState) -> None:
     if one.unit and not service.known:
-        why = "systemd has no such unit" if one.systemd else "systemd is not running, and hsmctl knows no init script"
+        why = "systemd has no such unit" if one.systemd else "systemd is not running, and no init script was found"
         hint = "name its unit with --unit" if one.systemd else "--product java or pkcs11 needs no service"
         raise Conflict(f"no service {one.unit} on {one.host}", why, hint)
 
@@ -298,7 +308,7 @@ def _warnings(change: IntegrationChange, present: Mapping[str, HostFile]) -> Ite
         hint = "; --crypto-user names a user for this service alone" if one.crypto_user else ""
         yield f"the PIN of {user} is stored on {one.host}, and allows the use of all keys of {user}{hint}"
     if one.product is Product.HAPROXY and re.search(f"^{CHROOT}", present[main_file(one)].content, re.MULTILINE):
-        yield "HAProxy's chroot is switched off, because its workers must open the files of the library"
+        yield "HAProxy's chroot is disabled, because its workers must open the library's files"
 
 
 def _removal_warnings(one: Integration) -> Iterator[str]:

@@ -47,7 +47,7 @@ class IntegrationRecords(Service):
     def host_named(self, host: str) -> str:
         """The named host, or the only one; raises UsageError if there are several."""
         if not host and self._names()[1:]:
-            raise UsageError("which host?", f"the context has {', '.join(self._names())}", "--host NAME")
+            raise UsageError("cannot choose a host", f"the context has {', '.join(self._names())}", "--host NAME")
         return host or self._names()[0]
 
     def _names(self) -> tuple[str, ...]:
@@ -55,7 +55,7 @@ class IntegrationRecords(Service):
         names = self.use(ServiceHosts).names()
         if not names:
             hint = ADD_CLIENT
-            raise Conflict("no client host", "integrations are on client hosts", hint)
+            raise Conflict("no client host", "integrations run on client hosts", hint)
         return names[:1] if self.connection.in_lab else names
 
     def _read(self, name: str) -> tuple[Integration, ...]:

@@ -58,7 +58,7 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     if not found:
         raise Conflict(f"no token {token or f'for {cluster}'}", f"the context has {names}", "hsmctl token list")
     if len({each.cluster_id or each.name for each in found}) > 1:
-        raise UsageError("which token?", f"the context has several unrelated tokens: {names}", "--on NAME")
+        raise UsageError("cannot choose a token", f"the context has several unrelated tokens: {names}", "--on NAME")
     return (found[0],)
 
 
@@ -87,11 +87,11 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
     if user == own:
         return connection.login(replica)
     if not own:
-        raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "leave the user out")
+        raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "omit the user")
     source = Source(SourceKind.FILE, (password_file,))
     password = connection.secret(source, prompt) if password_file else connection.asked(prompt)
     if password.reveal().startswith(f"{user}:"):
-        raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds itself", "write only the password")
+        raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds automatically", "write only the password")
     return Login(user, password)
 
 

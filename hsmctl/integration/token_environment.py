@@ -44,6 +44,6 @@ def token_values(connection: Connection, host: ServiceHost, one: Integration) ->
     """The value of each variable; raises Conflict if one is not known."""
     known = known_values(connection, host, one)
     for name in (each for each in one.token_variables if each not in known):
-        why = f"neither the token {one.token} of this context nor {one.host} has it"
+        why = f"it is set neither for the token {one.token} in this context nor in {one.host}"
         raise Conflict(f"no value for {name}", why, "add it to the environment of the token")
     return {name: known[name] for name in one.token_variables}

@@ -63,7 +63,7 @@ class KeyBench(Service):
             replica, first = stack.enter_context(self.connection.token_opener.opened(replicas, whole))
             if processes > 1 and first.objects.describe().is_softhsm:
                 raise Conflict(
-                    "cannot run the benchmark", "SoftHSM supports only one process for each folder", "use --threads N"
+                    "cannot run the benchmark", "SoftHSM supports only one process per token folder", "use --threads N"
                 )
             opened = [
                 stack.enter_context(self.connection.token_opener.opened([replica], whole))[1]

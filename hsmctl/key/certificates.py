@@ -151,8 +151,12 @@ class KeyCertificates(Service):
         """
         public = own_public_key(token, key, [each.public_key for each in certificates])
         if not public:
-            why = f"its public key is not that of {key.identity}"
-            raise Conflict(f"cannot use the certificate {certificates[0].says}", why, "name the certificate's own key")
+            why = f"its public key does not match {key.identity}"
+            raise Conflict(
+                f"cannot use the certificate {certificates[0].says}",
+                why,
+                "specify the key that belongs to the certificate",
+            )
         return max((each for each in certificates if each.public_key == public), key=self._validity)
 
     def stored_for(self, replica: Replica, token: Token, key: Key) -> list[Imported]:
@@ -163,7 +167,7 @@ class KeyCertificates(Service):
         """
         found = [each for each in named_alike(token, key) if each.identity.object_class is ObjectClass.CERTIFICATE]
         if not found:
-            why = f"{replica.name} holds 0 with its id or label"
+            why = f"{replica.name} has no certificate with the key's ID or label"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, "--ca-cert FILE")
         return [KeyFormats().certificates(token.objects.values(each).get("value", b""))[0] for each in found]
 

@@ -68,7 +68,7 @@ class KeyAttributes(Service):
             ]
             if not now or now[0].differing:
                 what = f"{', '.join(now[0].differing) if now else identity} of {reference}"
-                raise Partial(what, "not every HSM has the new value", "hsmctl sync check --via login")
+                raise Partial(what, "the new value is not on every HSM", "hsmctl sync check --via login")
 
 
 def _cli_value(name: str, value: Value) -> str:
@@ -114,7 +114,9 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
         fix += " FILE"
         holds = False
     what = f"{uri_of(key.identity)} can be changed by its owner"
-    return Precondition(what=what, holds=holds, grade=Grade.REPORTED, why=why, fix=fix)
+    return Precondition(
+        what=what, problem=f"cannot change {key.identity}", holds=holds, grade=Grade.REPORTED, why=why, fix=fix
+    )
 
 
 def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]) -> Precondition:
@@ -122,6 +124,7 @@ def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]
     commands = [_command(step) for step in steps[:3]] + (["…"] if len(steps) > 3 else [])
     return Precondition(
         what=f"cloudhsm-cli can change attributes on {replica.cluster_id}",
+        problem=f"cannot change key attributes on {replica.cluster_id}",
         holds=False,
         why=f"CloudHSM's PKCS#11 library cannot change attributes, and {error.what}: {error.why}",
         fix="on a client host: " + "; ".join(commands),

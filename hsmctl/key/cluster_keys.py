@@ -77,7 +77,7 @@ class ClusterKeys(Service):
             why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
             raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
         if not listed or (identity := reported_identity(listed[0])) is None:
-            why = f"this user sees no key with this key-reference or label on {replica.cluster_id}"
+            why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
             raise Conflict(f"no key {name.text}", why, "hsmctl key list -o wide")
         alike = [key for key in keys if key.identity == identity]
         own = [key for key in alike if len(alike) == 1 or _has_fingerprint(listed[0], key.material)]

@@ -88,7 +88,7 @@ class KeyDerive(Service):
                 if "derive" not in key.attributes:
                     why, fix = f"the key has no permission to derive ({error.ckr})", "hsmctl key set KEY derive=true"
                     raise DeviceError(f"cannot derive with {key.identity}", why, fix, ckr=error.ckr) from error
-                why = f"{key.identity} is sensitive, so the derived secret is too ({error.ckr})"
+                why = f"{key.identity} is sensitive, so the derived secret cannot be read ({error.ckr})"
                 raise DeviceError(
                     f"{replica.name} does not reveal the HKDF secret",
                     why,

@@ -37,7 +37,7 @@ from hsmctl.token.token_opener import find_one
 _ENCRYPTS = (ObjectClass.SECRET, ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 _DECRYPTS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 _PKCS1_PADDING = 11
-_OWN_IV = Limit(f"CloudHSM generates the IV of AES-GCM itself, with {GCM_IV_BYTES} bytes", "leave --iv-length out")
+_OWN_IV = Limit(f"CloudHSM generates the AES-GCM IV itself ({GCM_IV_BYTES} bytes)", "omit --iv-length")
 
 
 class KeyEncryption(Service):
@@ -134,7 +134,7 @@ def _rsa_decrypt(token: Token, key: Key, parts: Iterable[bytes], how: CipherOpti
     size = _modulus_size(key)
     data = at_most(parts, size)
     if key.bits and len(data) != size:
-        why = f"the data is not the {size} bytes long that {key.algorithm} gives"
+        why = f"the data is not {size} bytes long, the output size of {key.algorithm}"
         raise Conflict(f"cannot decrypt with {key.identity}", why, "check the file and the key")
     if not how.local_padding:
         return _use(token, "decrypt", key, data, how.rsa()).data
@@ -153,7 +153,7 @@ def _modulus_size(key: Key) -> int:
 def _whole(parts: Iterable[bytes], how: CipherOptions, most: int) -> bytes:
     data = at_most(parts, most)
     if len(data) > most:
-        fix = "encrypt the file outside with a data key and wrap that key, or use aes-cbc or aes-ctr with a MAC"
+        fix = "encrypt the file locally with a data key and wrap that key, or use aes-cbc or aes-ctr with a MAC"
         raise UsageError("the data is too long", f"{how.algorithm} takes at most {most:,} bytes with this key", fix)
     return data
 
@@ -163,7 +163,7 @@ def _binary(parts: Iterable[bytes]) -> Iterator[bytes]:
     some = iter(parts)
     first = next(some, b"")
     if first.startswith(b"Salted__"):
-        raise Conflict("cannot decrypt", "openssl enc encrypted the file with a password", "openssl enc -d -in FILE")
+        raise Conflict("cannot decrypt", "the file was password-encrypted with openssl enc", "openssl enc -d -in FILE")
     if re.fullmatch(r"[\w+/=\s-]{32,}", text_of(first[:256]), re.ASCII):
         raise Conflict("cannot decrypt", "the file is hex or base64 text", "decode it first: base64 -d, or xxd -r -p")
     return chain((first,), some)

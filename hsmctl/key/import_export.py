@@ -194,7 +194,7 @@ class KeyMove(Service):
             if not imported.wrapped_form or error.ckr not in _NO_PLAINTEXT:
                 raise
             if not any("unwrap" in each.uses for each in token.objects.describe().mechanisms):
-                why = f"it refuses the key in the clear ({error.why}) and has no mechanism that unwraps keys"
+                why = f"it rejects plaintext keys ({error.why}) and has no unwrap mechanism"
                 fix = "import it with the token's own tool, or create a new key: hsmctl key generate"
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
         return self._unsealed(replica, token, imported, template)
@@ -219,9 +219,9 @@ def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted:
         return
     for key in token.objects.find({"id": wanted.key_id}):
         if shown_public_key(token, key) not in (b"", imported.public_key):
-            why = f"{replica.name} has the {key.identity.object_class} {key.identity} with it"
+            why = f"{replica.name} already uses it for the {key.identity.object_class} {key.identity}"
             raise Conflict(
-                f"id {wanted.key_id.hex()} is taken",
+                f"id {wanted.key_id.hex()} is already in use",
                 f"{why}, and the file belongs to another private key",
                 "choose another --id",
             )
@@ -231,7 +231,7 @@ def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:
     bits = key.bits or 0
     is_odd = key.identity.object_class is ObjectClass.SECRET and bits % 64
     if is_odd and mechanism.name.startswith("AES_KEY_WRAP") and token.objects.describe().is_softhsm:
-        _logger.warning("SoftHSM may fill the wrapped key with zeros, from %d to %d bits", bits, bits + -bits % 64)
+        _logger.warning("SoftHSM may pad the wrapped key with zeros, from %d to %d bits", bits, bits + -bits % 64)
 
 
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:

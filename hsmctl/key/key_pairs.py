@@ -132,7 +132,7 @@ def named_alike(token: Token, key: Key) -> list[Key]:
 
 
 def _missing(key: Key) -> Conflict:
-    why = "the key does not show it, and no public key or certificate on the token is known to be its own"
+    why = "the private key does not expose it, and the token has no matching public key or certificate"
     same_id = f" --id {key.identity.key_id.hex()}" if key.identity.key_id else ""
     hint = f"hsmctl key import PUBLIC_KEY_FILE --label {shell_word(text(key.identity.label) or 'NAME')}{same_id}"
     return Conflict(f"the public key of {key.identity} is missing", why, hint)

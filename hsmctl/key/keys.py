@@ -156,4 +156,6 @@ def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -
     for key in inventory.keys:
         if key.identity.label == spec.label or key.identity.key_id == spec.key_id:
             taken = f"label {text(spec.label)!r}" if key.identity.label == spec.label else f"id {spec.key_id.hex()}"
-            raise Conflict(f"{taken} is taken", f"{replica.name} has {key.algorithm} {key.identity}", "choose another")
+            raise Conflict(
+                f"{taken} is already in use", f"{replica.name} has {key.algorithm} {key.identity}", "choose another"
+            )

@@ -53,7 +53,7 @@ class KeyLinter(Service):
                 keys, _ = session.keys()
                 return reports_of(keys)
         except HsmctlError as error:
-            return _doubt("sharing and approvals are known only to cloudhsm-cli", error)
+            return _doubt("only cloudhsm-cli reports sharing and quorum values", error)
 
 
 def _doubt(what: str, error: HsmctlError) -> Doubt:

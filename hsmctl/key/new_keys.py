@@ -30,7 +30,7 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
         with suppress(DeviceError):
             key = token.objects.change(key, {name: value})
     if excess := excess_rights(key, wanted):
-        what = f"{key.identity.object_class} {key.identity} got more rights than it should have"
+        what = f"{key.identity.object_class} {key.identity} has more permissions than requested"
         raise rejected(token, key, what, f"the token does not apply {as_words(excess)}", delete=delete)
     return key
 
@@ -80,7 +80,7 @@ def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, ob
             if key.identity.object_class is object_class:
                 shown = value.hex() if attribute == "id" else str(key.identity)
                 raise Conflict(
-                    f"{attribute} {shown} is taken",
+                    f"{attribute} {shown} is already in use",
                     f"{replica.name} has {key.algorithm} {key.identity}",
                     "choose another, or use --allow-duplicate",
                 )

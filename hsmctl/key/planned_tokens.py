@@ -47,8 +47,8 @@ class PlannedTokens(Service):
         replica = self.connection.replica(planned.name, cluster_id or None)
         user = self.connection.login(replica).user
         if planned.user not in (None, user):
-            why = f"the plan was made as {planned.user or 'no user'}, the context has {user or 'no user'}"
-            raise Conflict(f"{replica.name} has another user now", why, _FIX)
+            why = f"the plan was made as user {planned.user or 'no user'}, but the context now uses {user or 'no user'}"
+            raise Conflict(f"the user of {replica.name} has changed", why, _FIX)
         return replica
 
     @contextmanager

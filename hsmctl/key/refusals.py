@@ -55,13 +55,15 @@ def wrong_input(mechanism: Mechanism) -> _Cause:
         inputs = "key, IV or additional authenticated data (AAD)"
     elif mechanism.name in _OAEP:
         inputs = "key, hash or OAEP label"
-    return f"wrong {inputs}, or changed data", "use the key and the options with which the file was made"
+    return f"wrong {inputs}, or the data was modified", "use the same key and options that produced the file"
 
 
 def _check_label(token: Token, mechanism: Mechanism) -> None:
     """Refuse an OAEP label in place of SoftHSM, which would decrypt as if there were none."""
     if mechanism.label and token.objects.describe().is_softhsm:
-        raise DeviceError("--oaep-label", "SoftHSM takes none", "leave it out", ckr="CKR_MECHANISM_PARAM_INVALID")
+        raise DeviceError(
+            "--oaep-label", "SoftHSM does not support OAEP labels", "omit it", ckr="CKR_MECHANISM_PARAM_INVALID"
+        )
 
 
 def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
@@ -83,13 +85,13 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
     if ckr in _PARAMETERS:
         return _refused_parameters(token.objects.describe(), use, mechanism)
     if (mechanism.name, ckr) == ("RSA_PKCS", "CKR_ENCRYPTED_DATA_INVALID") and token.objects.describe().is_cloudhsm:
-        why = f"{PKCS1_IN_FIPS.why}; in NON_FIPS mode it means a wrong key or changed data"
+        why = f"{PKCS1_IN_FIPS.why}; in NON_FIPS mode this means a wrong key or modified data"
         return why, "have the data encrypted with --algorithm rsa-oaep"
     if use in ("decrypt", "unwrap") and ckr.startswith(_WRONG_DATA):
         return wrong_input(mechanism)
     if ckr == "CKR_KEY_SIZE_RANGE" and mechanism.name.endswith("HMAC"):
         return (
-            f"the token takes no key of {key.bits} bits for {mechanism.name}",
+            f"the token does not support {key.bits}-bit keys for {mechanism.name}",
             "use a key as long as the digest of --hash",
         )
     return None
@@ -99,19 +101,19 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
     name, other_mask = mechanism.name, mechanism.mgf not in ("", mechanism.hash)
     local = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
     if not facts.offers(name) and not facts.offers(f"CLOUDHSM_{name}"):
-        return f"the token has no mechanism {name}", "hsmctl token show lists those that it has"
+        return f"the token does not support the mechanism {name}", "list the supported mechanisms: hsmctl token show"
     if name in _OAEP and facts.is_softhsm:
-        return "SoftHSM takes OAEP only with sha1 and without a label", f"--hash sha1{local}"
+        return "SoftHSM supports OAEP only with sha1 and without a label", f"--hash sha1{local}"
     if other_mask:
-        return "the token needs the same hash for the mask (MGF1)", f"leave --mgf-hash out{local}"
+        return "the token needs the same hash for the mask (MGF1)", f"omit --mgf-hash{local}"
     if mechanism.label and facts.is_cloudhsm:
-        return "CloudHSM takes OAEP only without a label", f"leave --oaep-label out{local}"
+        return "CloudHSM supports OAEP only without a label", f"omit --oaep-label{local}"
     if name in _OAEP:
         asked = mechanism.hash + " and a label" * bool(mechanism.label)
-        return f"the token does not take OAEP with {asked}", f"hsmctl token doctor shows which --hash works{local}"
+        return f"the token does not support OAEP with {asked}", f"hsmctl token doctor shows which --hash works{local}"
     if name == "AES_GCM":
         asked = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
-        return f"the token does not take {asked}", "the usual lengths are 12 bytes and 128 bits"
+        return f"the token does not support {asked}", "the usual lengths are 12 bytes and 128 bits"
     return _cloudhsm_setting(name) if facts.is_cloudhsm and use != "sign" else None
 
 
@@ -127,7 +129,7 @@ def _cloudhsm_setting(mechanism: str) -> _Cause | None:
 def check_session_keys(facts: TokenFacts, what: str) -> None:
     """Raise Conflict if the token cannot hold the temporary keys of a test."""
     if facts.library.startswith("tpm2-software"):
-        why = "tpm2-pkcs11 has no session keys, and no key is stored for a test"
+        why = "tpm2-pkcs11 has no session keys, and hsmctl does not store keys for a test"
         raise Conflict(what, why, "hsmctl token show lists its mechanisms")
 
 
@@ -143,7 +145,7 @@ def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[
             return token.generate(spec)
     except DeviceError as error:
         if spec.kind is KeyKind.EC and error.ckr in _NO_CURVE:
-            why = f"it does not have the curve {spec.size} ({error.ckr})"
+            why = f"it does not support the curve {spec.size} ({error.ckr})"
             raise DeviceError(what, why, _CURVES, ckr=error.ckr) from error
         is_about_type = spec.kind in _ON_CLOUDHSM and error.ckr != "CKR_FUNCTION_FAILED"
         if not is_about_type or not token.objects.describe().is_cloudhsm:
@@ -165,7 +167,7 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
         )
         raise DeviceError(f"{replica.name} does not accept {kind} keys", why, hint, ckr=error.ckr) from error
     if kind is KeyKind.EC and error.ckr in _NO_CURVE:
-        why = f"it does not have the key's curve ({error.ckr})"
+        why = f"it does not support the key's curve ({error.ckr})"
         raise DeviceError(f"{replica.name} does not accept the key", why, _CURVES, ckr=error.ckr) from error
     if kind is None or any(facts.offers(name) for name in MAKES[kind]):
         return
@@ -186,7 +188,7 @@ def explained_storage(replica: Replica, token: Token, object_class: ObjectClass)
         is_certificate = (object_class, error.ckr) == (ObjectClass.CERTIFICATE, "CKR_FUNCTION_FAILED")
         if not is_certificate or not token.objects.describe().is_cloudhsm:
             raise
-        why = "certificate storage is off, or it already holds 60 certificates, or got more than one in a second"
+        why = "certificate storage is disabled, full (60 certificates) or throttled (one write per second)"
         fix = "configure-pkcs11 --enable-certificate-storage (hsm2m.medium only); hsmctl key cert list"
         raise DeviceError(
             f"{replica.name} did not store the certificate", f"{why} ({error.ckr})", fix, ckr=error.ckr

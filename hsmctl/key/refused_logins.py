@@ -26,7 +26,7 @@ class RefusedLogins(Service):
             users = ", ".join(sorted({each.user for each in known}))
             raise Conflict(
                 f"user {user}",
-                f"no PIN of this user was refused; refused users: {users or 'none'}",
+                f"this user has no failed login; users with failed logins: {users or 'none'}",
                 "hsmctl login status",
             )
         if found:

@@ -89,11 +89,11 @@ class KeyReplication(Service):
             f"{LEFT_OUT} {key_name(source.keys[name])}: {each.why}; {each.fix}" for name, each in blocked.items()
         ]
         if others := sorted({name for name, each in source.users.items() if each.role == Role.CRYPTO_USER} - {user}):
-            warnings.append(f"private and secret keys of {some(others)} are not seen unless shared with {user}")
+            warnings.append(f"private and secret keys of {some(others)} are not visible unless shared with {user}")
         return Plan(
             title=f"replicate {counted(len(keys), 'key')} to {way.clone}"
             if lacking
-            else f"nothing to replicate: {way.clone} lists {counted(len(chosen), 'key')} of {way.source} already",
+            else f"nothing to replicate: {way.clone} already has {counted(len(chosen), 'key')} of {way.source}",
             region=self.account.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),
@@ -162,11 +162,11 @@ class KeyReplication(Service):
         keys = [source.keys[name] for name in way.items if name in source.keys]
         if wrong := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
             why = f"missing on an HSM or different: {some(wrong)}"
-            raise Partial(f"{way.clone} is not in step", why, "abandon this operation and run key copy again")
+            raise Partial(f"{way.clone} is not in sync", why, "abandon this operation and run key copy again")
         checked = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
         results = {
             "replicated": f"{counted(len(keys), 'key')} on {counted(clone.connected, 'HSM')} of {way.clone} (reported)",
-            "compared": f"references, attributes and sharing of all; check values of {checked:,}",
+            "compared": f"references, attributes and sharing of all keys; check values of {checked:,}",
         }
         readable = self.connection.in_lab or {way.source, way.clone} <= {each.cluster for each in self.context.tokens}
         return results | ({"next": f"hsmctl sync diff {way.source} {way.clone}"} if readable else {})
@@ -180,7 +180,11 @@ class KeyReplication(Service):
                 with console.login(login, Role.CRYPTO_USER) as session:
                     keys, total = session.keys()
                 if total is not None and total > len(keys):
-                    raise Conflict(f"cannot list {cluster_id}", "its keys changed meanwhile", "run the command again")
+                    raise Conflict(
+                        f"cannot list {cluster_id}",
+                        "its keys have changed since the plan was made",
+                        "run the command again",
+                    )
             return ClusterContent(
                 cluster=cluster,
                 host=console.host,
@@ -220,7 +224,9 @@ class KeyReplication(Service):
         owner = tokens.get(way.source)
         user = owner.user if owner else self.context.user
         if not user:
-            raise UsageError("cannot list keys", "the context names no crypto user", "set user and password in it")
+            raise UsageError(
+                "cannot list keys", "the context has no crypto user", "set user and password in the context"
+            )
         if cluster_id in tokens and tokens[cluster_id].user == user:
             owner = tokens[cluster_id]
         return self.connection.login(Replica(name=owner.name if owner else way.source))

@@ -77,7 +77,7 @@ class ReplicationCheck(Service):
         seen = service.seen(keys, (first, *others), seconds=_SECONDS)
         if seen.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
-            why = f"seen on {', '.join(seen.seen_on) or 'none'}, not in time on {', '.join(seen.missing_on)}"
+            why = f"present on {', '.join(seen.seen_on) or 'none'}; timed out waiting for {', '.join(seen.missing_on)}"
             raise Partial(what, why, f"hsmctl sync check {cluster_id}")
         # Being listed is a report by the HSM, not a proof.
         results, coverage = {"seen_on": f"{', '.join(seen.seen_on)} (reported)"}, seen.coverage
@@ -94,5 +94,5 @@ def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], where: Replica) 
     found = tuple(key for key in keys if key.identity in wanted)
     gone = {*wanted} - {key.identity for key in found}
     if gone:
-        raise Conflict(f"{gone.pop()} is gone", f"{where.name} does not list it", "hsmctl key list")
+        raise Conflict(f"{gone.pop()} no longer exists", f"{where.name} does not list it", "hsmctl key list")
     return found

@@ -83,6 +83,7 @@ class KeyShare(Service):
         active = len(self.account.cluster(cluster_id).active_hsms)
         return Precondition(
             what=f"{host} is connected to all {active} ACTIVE HSMs",
+            problem=f"{host} is not connected to all {active} ACTIVE HSMs",
             holds=connected >= active,
             why=f"connected to {connected}",
             fix=f"hsmctl client check {shell_word(host)}",
@@ -113,7 +114,7 @@ class KeyShare(Service):
             approval = yield from self.use(Approvals).collect(session, request, needed, able)
             (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user, approval)
             if not is_as_wanted(_by_reference(session, key.reference), inputs.with_user, shared=shared):
-                raise Partial(step.says, "not every HSM shows the change", "run the command again")
+                raise Partial(step.says, "the change is not on every HSM", "run the command again")
         return {}
 
     def _look(self, step: Step, results: StepResults) -> StepResults | None:

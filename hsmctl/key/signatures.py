@@ -108,7 +108,11 @@ class KeyUse(Service):
                 return None
         if forms and _form(how) not in forms:
             return f"it was made with other options: {forms[0].options}"
-        return "the data differs from what was signed" if forms else "wrong key or hash, or changed data or signature"
+        return (
+            "the data differs from what was signed"
+            if forms
+            else "wrong key or hash, or the data or signature was modified"
+        )
 
     def _check_mask(self, replicas: Sequence[Replica], what: str, options: SignatureOptions) -> None:
         pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)

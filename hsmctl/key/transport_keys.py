@@ -143,8 +143,8 @@ class KeyTransport(Service):
 
 
 def _vanished(which: str) -> Conflict:
-    why = "another program or machine has deleted it while it was in use"
-    return Conflict(f"{which} is gone", why, "run the command again, or resume its operation")
+    why = "another program or machine deleted it while it was in use"
+    return Conflict(f"{which} no longer exists", why, "run the command again, or resume its operation")
 
 
 def aes_key_wrap(facts: TokenFacts) -> Mechanism:
@@ -177,7 +177,11 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     if own and facts.offers(own):
         return replace(mechanism, name=own)
     if mechanism.name == "AES_GCM" and not facts.offers("AES_GCM", "wrap"):
-        why = "it supports AES-GCM only for data" if facts.offers("AES_GCM") else "it has no mechanism AES_GCM"
+        why = (
+            "it supports AES-GCM only for data"
+            if facts.offers("AES_GCM")
+            else "it does not support the mechanism AES_GCM"
+        )
         fix = "--algorithm aes-kwp" if any(map(facts.offers, _KEY_WRAPS)) else "hsmctl token show"
         raise Conflict(f"{facts.label} cannot wrap keys with AES-GCM", why, fix)
     return mechanism

@@ -115,7 +115,7 @@ class KmsImport(Service):
         """
         if (target.origin, target.spec) != (KmsOrigin.IMPORTED, key_spec(source.key)):
             why = f"it is {target.spec} with origin {target.origin}, not {key_spec(source.key)} with origin EXTERNAL"
-            raise Conflict(f"cannot import into {target.name}", why, "leave out --into to create a KMS key")
+            raise Conflict(f"cannot import into {target.name}", why, "omit --into to create a KMS key")
         check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED)
         steps = _import_steps(source, expires, target.arn)
         return self._plan(source, target.name, target.key_id, steps, expires)
@@ -178,7 +178,7 @@ class KmsImport(Service):
         key_id = key_id_of(step, found)
         public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, found)
         if public.hex() != PublicKeyInputs.of(step.inputs).public:
-            why = "its public key is not the one that the token has under the same label and id"
+            why = "its public key differs from the one on the token with the same label and id"
             raise OperationFailed(f"KMS key {key_id}", why, f"hsmctl kms key disable {key_id}; hsmctl key lint")
         return {"public_key": "the same in KMS and on the token"}
 
@@ -227,4 +227,4 @@ def _unchanged(token: Token, shown: Key) -> Key:
     for key in _same_name(token, shown):
         if (key.identity, key.material) == (shown.identity, shown.material):
             return key
-    raise Conflict(str(shown.identity), "the token no longer has the key that was shown", "hsmctl key list")
+    raise Conflict(str(shown.identity), "the key on the token has changed since the plan was made", "hsmctl key list")

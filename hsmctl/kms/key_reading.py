@@ -107,7 +107,7 @@ class KmsKeyReader(Service):
             return replace(found, unknown=(*unknown, f"callers: {error}"))
         if read.cut:
             since = min((event.at for event in read.events), default=now)
-            cut = f"earlier callers: only the newest {len(read.events):,} events of KMS were read"
+            cut = f"earlier callers: only the latest {len(read.events):,} KMS events were read"
             found = replace(found, unknown=(*unknown, cut))
         return replace(found, since=since, callers=callers(key.arn, read.events))
 

@@ -168,8 +168,8 @@ class KmsKeys(Service):
         return self._plan(
             key,
             replace(step, effect=Effect.DESTROY, preconditions=must),
-            "after that, no backup and no copy of the key material brings this KMS key back",
-            f"until then: hsmctl kms key undelete {key.name}",
+            "after that, the KMS key cannot be recovered, not even from a backup or a copy of the key material",
+            f"to cancel before then: hsmctl kms key undelete {key.name}",
         )
 
     def undelete(self, key: KmsKey) -> Plan:

@@ -36,7 +36,9 @@ class StoreChecks(Service):
         store = choose_store(self.use(AwsKeyStores).all(), cluster_id if name is None else name)
         if cluster_id not in (None, store.cluster_id):
             why = f"it uses {store.cluster_id}, not {cluster_id}"
-            raise Conflict(f"key store {store.name}", why, "leave out --cluster; repair moves it with --to-cluster")
+            raise Conflict(
+                f"key store {store.name}", why, "omit --cluster; to move the key store, use repair --to-cluster"
+            )
         return store
 
     def cluster(self, store: KeyStore) -> Cluster | None:

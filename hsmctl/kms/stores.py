@@ -118,7 +118,7 @@ class KeyStores(Service):
         facts = self._checks.facts(cluster, access.host)
         anchor, fits = self._checks.trust_anchor(cluster, ca)
         typed = password is KmsPassword.ASK
-        login = (preflight.user_can_log_in(facts, "leave out --ask-password"),) if typed else ()
+        login = (preflight.user_can_log_in(facts, "omit --ask-password"),) if typed else ()
         required = _waivable((*preflight.cluster_requirements(facts, 2), *login))
         setting = () if typed else (self._password_step(access),)
         access = AdminAccess.of(setting[0].inputs) if setting else access
@@ -138,7 +138,7 @@ class KeyStores(Service):
         """
         has_state(store, DISCONNECTED, CONNECTING).check()
         if last_error(store, self.journal) == "INVALID_CREDENTIALS":
-            why = "the cluster refused the password that KMS has, and five attempts lock kmsuser"
+            why = "the cluster rejected the password stored in KMS, and five failed attempts lock kmsuser"
             raise Conflict(f"cannot connect {store.name}", why, store_command("repair", store))
         required = _waivable(self._checks.of_store(store, host, zones=1))
         return self._plan(f"connect key store {store.name}", store.cluster_id, connect_steps(store), required)
@@ -159,7 +159,7 @@ class KeyStores(Service):
         code = last_error(store, self.journal)
         cluster = self._cluster_after_repair(store, code, to, asked=password is KmsPassword.NEW)
         facts = self._checks.facts(cluster, access.host)
-        login = preflight.user_can_log_in(facts, "leave out --ask-password")
+        login = preflight.user_can_log_in(facts, "omit --ask-password")
         if password is None and (code in NEEDS_PASSWORD or not (login.holds or login.unknown)):
             password = KmsPassword.NEW
         required = (*preflight.cluster_requirements(facts, 2 if to else 1), preflight.user_suits(facts))
@@ -172,10 +172,14 @@ class KeyStores(Service):
     def delete(self, store: KeyStore) -> Plan:
         """Delete a disconnected key store without keys; the cluster stays."""
         empty = self.use(KmsKeyReader).none_in(
-            store, "the key store has no KMS keys, not even pending deletion", lambda _: True
+            store, "the key store has no KMS keys, including keys pending deletion", lambda _: True
         )
-        empty = replace(empty, fix="hsmctl kms key delete KEY for each, then wait until KMS has deleted them")
-        stays = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser stay"
+        empty = replace(
+            empty,
+            problem="the key store still has KMS keys",
+            fix="hsmctl kms key delete KEY for each, then wait until KMS has deleted them",
+        )
+        stays = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser are kept"
         plan = self._plan(f"delete key store {store.name}", None, (delete_step(store),), (empty,))
         return replace(plan, subject=store.store_id, warnings=(*plan.warnings, stays))
 
@@ -230,7 +234,7 @@ class KeyStores(Service):
     def _cluster_after_repair(self, store: KeyStore, code: str, to: Cluster | None, *, asked: bool) -> Cluster:
         has_state(store, FAILED, DISCONNECTED, *((CONNECTED,) if asked or to else ())).check()
         if to is not None and to.cluster_id == store.cluster_id:
-            raise UsageError(f"--to-cluster {to.cluster_id}", "the key store already uses it", "leave the option out")
+            raise UsageError(f"--to-cluster {to.cluster_id}", "the key store already uses it", "omit the option")
         cluster = to or (None if code in NEEDS_CLUSTER else self._checks.cluster(store))
         if cluster is None:
             unmet = self._checks.needs_other_cluster(store, cause(code if code in NEEDS_CLUSTER else NEEDS_CLUSTER[0]))
@@ -246,7 +250,15 @@ class KeyStores(Service):
             ready = self.use(ChangePreconditions).preconditions(access, ChangeEffects(service=QuorumTopic.USER))
         except HsmctlError as error:
             fix = f"{error.hint}; or set the password yourself and add --ask-password"
-            ready = (Precondition(what="a client host can change kmsuser", holds=False, why=str(error), fix=fix),)
+            ready = (
+                Precondition(
+                    what="a client host can change kmsuser",
+                    problem="no client host can change kmsuser",
+                    holds=False,
+                    why=str(error),
+                    fix=fix,
+                ),
+            )
         else:
             access = replace(access, host=AdminAccess.of(ready[0].inputs).host)
         return replace(access.step(KmsAction.SET_KMS_USER, _SET_PASSWORD), preconditions=ready)
@@ -263,13 +275,23 @@ class KeyStores(Service):
         """The new cluster is a clone of the old one, and its backup is younger than all keys, as far as both exist."""
         if old := self._checks.cluster(store):
             what, fix = f"{to.cluster_id} is a clone of {old.cluster_id}", f"hsmctl backup list {old.cluster_id}"
-            yield Precondition(what=what, holds=preflight.same_history(old, to), fix=fix)
+            yield Precondition(
+                what=what,
+                problem=f"{to.cluster_id} is not a clone of {old.cluster_id}",
+                holds=preflight.same_history(old, to),
+                fix=fix,
+            )
         backups = (each for each in self.plane.backups() if each.backup_id == to.source_backup_id)
         if made := next((backup.created for backup in backups), None):
             what = f"no KMS key is newer than {to.source_backup_id} of {instant(made)}"
             complete = self.use(KmsKeyReader).none_in(store, what, lambda key: key.created > made)
             fix = "restore a newer backup; with --allow-old-backup REASON these keys stop working"
-            yield replace(complete, fix=fix, waiver="--allow-old-backup")
+            yield replace(
+                complete,
+                problem=f"some KMS keys are newer than {to.source_backup_id}",
+                fix=fix,
+                waiver="--allow-old-backup",
+            )
 
     def _plan(
         self,
@@ -280,7 +302,7 @@ class KeyStores(Service):
         safety: Sequence[Precondition] = (),
     ) -> Plan:
         """A plan; `required` is what KMS checks too, `safety` what only hsmctl checks."""
-        warnings = tuple(f"UNKNOWN whether {each.what}: {each.why}" for each in required if each.unknown)
+        warnings = tuple(f"could not check whether {each.what}: {each.why}" for each in required if each.unknown)
         known = tuple(each for each in required if not each.unknown)
         plan = self.connection.plan("kms", title, None, planned, (*known, *safety), warnings=warnings)
         return replace(plan, cluster_id=cluster_id)

@@ -293,7 +293,7 @@ class PostureChecks(Service):
             why = "no token of the context belongs to it"
             raise Conflict(f"keys of {cluster.cluster_id}", why, SET_TOKEN_CLUSTER)
         if not is_stored(self.connection.login_entry(mine[0]).password):
-            why = "the password of the crypto user would have to be typed"
+            why = "the crypto user's password is not stored"
             raise Conflict(
                 f"keys of {cluster.cluster_id}",
                 why,

@@ -81,7 +81,7 @@ class Capacities(Service):
     def _asymmetric(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         """No metric counts them. Keys that the crypto user cannot see may all be asymmetric."""
         total, _ = self._metric(cluster, KEY_METRIC)
-        bound = measured(replace(base, note="at most: all keys are counted"), total)
+        bound = measured(replace(base, note="upper bound (all keys are counted)"), total)
         if bound.level is OK:
             return bound
         if (login := self.connection.stored_login()) is None:
@@ -92,7 +92,7 @@ class Capacities(Service):
         ):
             keys = [key for key in session.keys()[0] if key.token]
         seen, hidden = sum(key.object_class in ("private-key", "public-key") for key in keys), max(0, total - len(keys))
-        use = measured(replace(base, note=f"at least: {hidden:,} keys are not visible" if hidden else ""), seen)
+        use = measured(replace(base, note=f"lower bound ({hidden:,} keys are not visible)" if hidden else ""), seen)
         return replace(use, level=UNKNOWN) if use.level is OK and measured(base, seen + hidden).level is not OK else use
 
     def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
@@ -106,7 +106,7 @@ class Capacities(Service):
 
 def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:
     """A full quota stops nothing that runs, and it can be raised, so it is only a warning."""
-    note = "default quota; the account's own was not read" if quota.documented else ""
+    note = "AWS default; could not read the account's quota" if quota.documented else ""
     use = measured(replace(base, limit=quota.value, note=note), used)
     return use if use.level is OK else replace(use, level=UNKNOWN if quota.documented else WARN)
 

@@ -115,11 +115,16 @@ def _index_of(state: ClientState, source: str) -> int:
 
 
 def _check_can_add(state: ClientState) -> None:
-    what = f"cloudhsm-cli on {state.host} takes no second configuration file, and no cluster can be added to its own"
+    what = (
+        f"cloudhsm-cli on {state.host} does not accept a second configuration file, and no cluster can be "
+        "added to its own"
+    )
     if state.locked:
         raise Conflict(what, state.locked, ALLOW_SUDO)
     if not all(each.cluster_id for each in _configured(state)):
-        raise Conflict(what, "its cluster has no id there", "run there: configure-cli --cluster-id CLUSTER")
+        raise Conflict(
+            what, "the cluster in that configuration has no ID", "run there: configure-cli --cluster-id CLUSTER"
+        )
 
 
 def _add_cluster(cluster: Cluster, like: ConfiguredCluster) -> list[str]:

@@ -54,7 +54,9 @@ class DrillRemoval(Service):
                 look, lambda left: not left, str, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT
             )
         except Unreachable as error:
-            raise Unreachable(f"cannot {step.says}", error.what, "resume the operation: HSMs cost money") from error
+            raise Unreachable(
+                f"cannot {step.says}", error.what, "resume the operation; the HSMs are still billed"
+            ) from error
         return {}
 
     def _hsms(self, inputs: DrillInputs, cluster_id: str) -> str:
@@ -80,7 +82,7 @@ class DrillRemoval(Service):
         every, source = self.plane.backups(), inputs.source
         own = own_backups(every, cluster_id, inputs.backup)
         if own and not ready_backups(every, source):
-            why = f"{source} has no READY backup any more, so it may hold the last copy of the keys"
+            why = f"{source} no longer has a READY backup, so this may be the last copy of its keys"
             raise Conflict(f"{own[0].backup_id} is not deleted", why, _KEEP)
         for backup in own:
             if backup.state is BackupState.READY:
@@ -95,7 +97,9 @@ class DrillRemoval(Service):
         if cluster.tags.get(TAG) != inputs.drill:
             raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {inputs.drill}", _KEEP)
         if len(cluster.subnets) != 1:
-            raise Conflict(f"{cluster_id} is not deleted", "it has several subnets, so no drill created it", _KEEP)
+            raise Conflict(
+                f"{cluster_id} is not deleted", "it has several subnets, so it was not created by a drill", _KEEP
+            )
         for precondition in self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}):
             precondition.check()
         return cluster

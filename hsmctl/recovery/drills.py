@@ -63,7 +63,9 @@ from hsmctl.sync.rules.cluster_evidence import KEY_METRIC
 
 _COUNT_LIMIT = timedelta(minutes=10)
 """How long to wait for the first key count of a new HSM in CloudWatch."""
-_UNRESTORABLE = "the backup is damaged, or AWS could create no HSM in this zone: a drill of another backup tells which"
+_UNRESTORABLE = (
+    "the backup is damaged, or AWS could not create an HSM in this AZ; drill another backup to find out which"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,7 +124,7 @@ class Drills(Service):
         steps = (*REMOVAL, *(step for step in known if step.action == DrillAction.UNCONFIGURE_CLIENT))
         inputs = DrillInputs(drill=left.drill, source=left.source, backup=left.backup, region=self.plane.region)
         steps = replace(inputs, temporary_cluster=left.cluster_id).added_to(steps)
-        warnings = () if known else ("the journal does not have its drill: another machine may still be running it",)
+        warnings = () if known else ("its drill is not in the journal; another machine may still be running it",)
         title = f"delete {left.cluster_id}, the temporary cluster of a drill"
         return self.connection.plan(NOUN, title, None, steps, subject=left.cluster_id, warnings=warnings)
 
@@ -131,7 +133,7 @@ class Drills(Service):
         every = leftovers(plane.clusters(), plane.backups(), self.connection.operations.all())
         chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
         if not every:
-            raise Conflict("nothing to delete", f"no drill left anything in {plane.region}", "hsmctl cluster list")
+            raise Conflict("nothing to delete", f"no leftovers of a drill in {plane.region}", "hsmctl cluster list")
         if len(chosen) != 1:
             names = ", ".join(each.cluster_id for each in every)
             raise Conflict(cluster_id or "recovery clean", f"the temporary clusters are {names}", "give one of them")
@@ -145,10 +147,10 @@ class Drills(Service):
         signed = self.use(Manifests).verified(file, options.signer)
         manifest = signed.manifest
         if manifest.cluster_id != origin(backup):
-            why = f"it is about {manifest.cluster_id}, but the backup is of {origin(backup)}"
+            why = f"it describes {manifest.cluster_id}, but the backup is of {origin(backup)}"
             raise Conflict(str(file), why, "give another --manifest or --backup")
         if manifest.as_user.lower() != self.context.user.lower():
-            why = f"it lists the keys that {manifest.as_user} can see, and the context has another crypto user"
+            why = f"it lists the keys visible to {manifest.as_user}, but the context uses a different crypto user"
             raise Conflict(str(file), why, f"use a context with the user {manifest.as_user}")
         return signed
 
@@ -186,7 +188,7 @@ class Drills(Service):
         whose = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
         return Precondition(
             what=f"the account's quota allows {counted(more, 'more HSM')}",
-            problem="the account's HSM quota is used up",
+            problem="the account's HSM quota is reached",
             holds=quota.documented or used + more <= quota.value,
             why=f"{used} of {quota.value} HSMs ({whose})",
             fix=MORE_QUOTA,
@@ -220,7 +222,7 @@ class Drills(Service):
         """The recorded result of the drill with this step."""
         found = self._result_of(step)
         if found is None:
-            raise OperationFailed("no result of the drill", "its record in the journal is damaged", "hsmctl doctor")
+            raise OperationFailed("the drill has no result", "its record in the journal is damaged", "hsmctl doctor")
         return found
 
     def _result_of(self, step: Step) -> DrillResult | None:
@@ -293,11 +295,11 @@ def _is_signed(signed: VerifiedManifest) -> Precondition:
     manifest = signed.manifest
     holds = f"{counted(len(manifest.keys), 'key')} and {counted(len(manifest.users), 'user')}"
     why = f"{holds} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
-    return Precondition(what="the manifest is as it was signed", holds=True, why=why)
+    return Precondition(what="the manifest's signature is valid", holds=True, why=why)
 
 
 def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
-    yield "if the drill is interrupted, the temporary cluster costs money until you resume the operation"
+    yield "if the drill is interrupted, the temporary cluster is billed until you resume the operation"
     if manifest_at > backup_at:
         yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users count as missing"
     if not client.own_file:

@@ -77,7 +77,7 @@ class Manifests(Service):
         kept = self.kept(cluster_id)
         if not kept:
             hint = f"hsmctl recovery manifest {cluster_id} --sign KEY, or give --manifest FILE"
-            raise Conflict(f"no manifest of {cluster_id}", "a drill compares the backup with one", hint)
+            raise Conflict(f"no manifest of {cluster_id}", "a drill needs one to compare the backup with", hint)
         return kept[max((at for at in kept if at <= backup_at), default=min(kept))]
 
     def verified(self, file: Path, signer: Path | None) -> VerifiedManifest:
@@ -90,7 +90,7 @@ class Manifests(Service):
         signed = SignedManifest.read(file, signer)
         known = (each.get("signer") for each in self.journal.records() if each.get("kind") == _RECORD)
         if signer is None and signed.signer not in known:
-            why = f"the journal does not know the key that signed it, SHA-256 {signed.signer}"
+            why = f"its signing key (SHA-256 {signed.signer}) is not in the journal"
             raise Denied(str(file), why, "give the signer's public key: --signer FILE")
         return VerifiedManifest(read_manifest(file, signed.digest), file.absolute(), signed.digest, signed.signer)
 
@@ -99,7 +99,7 @@ def _manifest(report: CoverageReport, now: datetime) -> Manifest:
     seen = report.evidence
     if against := _unhealthy(report):
         hint = f"hsmctl sync check {seen.cluster_id} --via login"
-        raise Conflict(f"{seen.cluster_id} was not seen to be healthy, so no manifest is signed", against, hint)
+        raise Conflict(f"cannot sign a manifest: {seen.cluster_id} could not be confirmed healthy", against, hint)
     keys = key_entries(seen.keys or ())
     return Manifest(
         cluster_id=seen.cluster_id,

@@ -41,7 +41,7 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
     if not context.tokens:
         raise UsageError(
             f"context {context.name or 'without a name'} has no tokens",
-            "PKCS#11 needs a module to ask",
+            "key commands need a PKCS#11 module",
             toml_hint("add a token, such as the cluster's PKCS#11 library", table="tokens"),
         )
     return tuple(

@@ -96,7 +96,7 @@ class TokenOpener:
         except DeviceError as error:
             if error.ckr not in LOST:
                 raise
-            _logger.warning("%s lost the session (%s): opened again, once", replica.name, error.ckr)
+            _logger.warning("%s lost the session (%s); reconnected once", replica.name, error.ckr)
         try:
             with self.tokens.open(replica, login, deadline) as token:
                 return work(replica, token)

@@ -75,7 +75,7 @@ def _capacity(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
 
 
 def _topic(finding: RecoveryFinding) -> str:
-    return "Restore test" if finding.topic == "proof" else capital(printable(finding.topic))
+    return capital(printable(finding.title))
 
 
 _WORDS = dict(zip(FindingLevel, ("failed", "unknown", "with warnings", "passed"), strict=True))

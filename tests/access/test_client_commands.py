@@ -47,7 +47,7 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
     ("addresses", "says", "code"),
     [
         (("127.16.1.10", "127.16.2.10", "10.9.9.9"), "not in the cluster: 10.9.9.9; missing: 127.16.3.10", ExitCode.OK),
-        (("10.9.9.9",), "no configured address is an HSM of the cluster: 10.9.9.9", ExitCode.NO),
+        (("10.9.9.9",), "none of the configured addresses is an HSM of the cluster: 10.9.9.9", ExitCode.NO),
         (("%%HSM_IP_ADDRESS%%",), "never configured", ExitCode.NO),
     ],
 )
@@ -56,7 +56,7 @@ def test_addresses_of_another_time(addresses: tuple[str, ...], says: str, code: 
     made.clients.hosts["app1"] = addresses
     ran = hsmctl(made, "client", "check")
     assert (ran.code, says in ran.out) == (code, True)
-    assert "fix: hsmctl client configure app1\nfix all: hsmctl client fix app1" in ran.out
+    assert "fix: hsmctl client configure app1\nto fix all of these: hsmctl client fix app1" in ran.out
 
 
 def test_what_else_may_be_wrong_with_a_host() -> None:
@@ -85,7 +85,7 @@ def test_the_client_is_tried() -> None:
     assert (ran.code, "cannot connect: HSM is disconnected" in ran.out) == (ExitCode.NO, True)
     assert "fix: hsmctl net probe --client app1" in ran.out
     made.clients.components = ("pkcs11",)
-    assert "No connection was tried on app1" in hsmctl(made, "client", "check", "app1").out
+    assert "Skipped the connection test on app1" in hsmctl(made, "client", "check", "app1").out
 
 
 def test_a_ca_that_ends_soon_is_looked_at() -> None:

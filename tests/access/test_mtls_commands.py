@@ -73,14 +73,14 @@ def test_enforcing_where_everything_holds_and_releasing(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("trouble", "says"),
     [
-        ("sources", "only registered clients can reach the HSMs"),
-        ("key store", "no KMS key store uses the cluster: prod-store"),
+        ("sources", "hosts other than the registered clients may reach the HSMs"),
+        ("key store", "a KMS key store uses the cluster: prod-store"),
         ("no anchor", "no trust anchor is registered"),
         ("coverage", "0x01 is inconsistent"),
         ("ending", "0x01 expires 2026-12-23"),
         ("one host", "only 1 (app2:"),
-        ("other CA", "no registered trust anchor issued it"),
-        ("admin", "the user admin can act: locked on some HSM"),
+        ("other CA", "it was not issued by a registered trust anchor"),
+        ("admin", "the user admin cannot log in on every HSM: locked on at least one HSM"),
     ],
 )
 def test_each_interlock_alone_refuses(trouble: str, says: str, tmp_path: Path) -> None:

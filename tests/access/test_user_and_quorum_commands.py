@@ -106,7 +106,7 @@ def test_a_cut_in_the_middle_is_found_and_finished_by_the_next_run(tmp_path: Pat
     (operation,) = hsmctl(world, "operation", "list", "-o", "name", folder=tmp_path).out.split()
     resumed = hsmctl(world, "operation", "resume", operation, folder=tmp_path)
     assert resumed.code == ExitCode.OK
-    assert "enter its current password, so that all HSMs have the same" in resumed.err
+    assert "enter its current password, so that it is the same" in resumed.err
     assert held(world, "alice") == list(HSMS)
 
 
@@ -238,7 +238,7 @@ def test_the_user_of_kms_is_left_alone_if_key_stores_cannot_be_read(tmp_path: Pa
     world.estate.stores_error = Denied("kms:DescribeCustomKeyStores", "IAM does not allow it", "hsmctl iam policy")
     ran = hsmctl(world, "user", "create", "kmsuser", "--role", "crypto-user", folder=tmp_path)
     assert (ran.code, held(world, "kmsuser")) == (ExitCode.CONFLICT, [])
-    assert "its key stores are unknown" in ran.err
+    assert "(could not list the key stores)" in ran.err
 
 
 def test_the_user_of_kms_never_gets_a_second_factor(key: Path, tmp_path: Path) -> None:
@@ -344,12 +344,15 @@ def test_quorum_values_need_one_approver_more(key: Path, tmp_path: Path) -> None
     assert hsmctl(world, "quorum", "set", "user", "2", folder=tmp_path).code == ExitCode.OK
     status = hsmctl(world, "quorum", "status")
     assert status.code == ExitCode.OK
-    assert "✓ 3 of 3 admins can approve; 3 needed (one spare)" in status.out
+    assert "✓ Admins registered as approvers: 3 of 3; 3 needed (quorum plus one spare)" in status.out
 
 
 def test_open_tokens_are_shown_and_deleted(tmp_path: Path) -> None:
     world = World()
-    assert "creates its own: --bundle FILE" in hsmctl(world, "quorum", "token").err
+    assert (
+        "no open quorum tokens; to request approval, add --bundle FILE to the command that needs it"
+        in hsmctl(world, "quorum", "token").err
+    )
     world.consoles.cluster.tokens["x"] = ("admin", "user")
     assert "0 of 1" in hsmctl(world, "quorum", "token").out
     assert "0 of 1" in hsmctl(world, "quorum", "status").out
@@ -363,7 +366,7 @@ def test_a_new_cluster_has_no_quorum_although_its_values_are_1(tmp_path: Path) -
     status = hsmctl(world, "quorum", "status", "-o", "json")
     assert (status.code, status.document["data"]["needed"]) == (ExitCode.OK, 0)
     assert status.document["data"]["values"] == {"user": 0, "quorum": 0, "cluster": 0}
-    assert "approvals needed: user off, quorum off, cluster off" in hsmctl(world, "quorum", "status").out
+    assert "No quorum is set: one admin can make any change" in hsmctl(world, "quorum", "status").out
     assert create(world, tmp_path).code == ExitCode.OK
 
 
@@ -371,7 +374,7 @@ def test_a_quorum_is_switched_off_by_0_and_by_1(key: Path, tmp_path: Path) -> No
     world = with_approvers(World(), "bob", "carol")
     for off in ("0", "1"):
         on = hsmctl(world, "quorum", "set", "user", "2", folder=tmp_path)
-        assert (on.code, "one admin alone can undo this" in on.err) == (ExitCode.OK, True)
+        assert (on.code, "a single admin can undo this" in on.err) == (ExitCode.OK, True)
         assert hsmctl(world, "quorum", "set", "user", off, folder=tmp_path).code == ExitCode.OK
         assert world.consoles.cluster.values["user"] == 1
 
@@ -381,6 +384,6 @@ def test_tokens_that_the_cluster_does_not_list_are_unknown_and_stop_nothing(tmp_
     world.consoles.cluster.lists_tokens = False
     status = hsmctl(world, "quorum", "status", "-o", "json")
     assert (status.code, status.document["data"]["tokens_known"]) == (ExitCode.OK, False)
-    assert "open tokens: unknown" in hsmctl(world, "quorum", "status").out
+    assert "open quorum tokens on" in hsmctl(world, "quorum", "status").out
     assert hsmctl(world, "quorum", "token").code == ExitCode.DENIED
     assert create(world, tmp_path).code == ExitCode.OK

@@ -18,8 +18,8 @@ def test_a_healthy_cluster() -> None:
         "✓  admin        admin                     no      full",
         "✓  app_user     internal(APPLIANCE_USER)  no      full",
         "✓  crypto_user  crypto-user               no      full",
-        "reported by app1, connected to 3 of 3 ACTIVE HSMs",
-        "not asked: keys, quorum values and trust anchors",
+        "Read from app1, which is connected to 3 of 3 ACTIVE HSMs",
+        "Skipped keys, quorum values and trust anchors",
         "no sync check in the last 24 h (run hsmctl sync check)",
     ]
 
@@ -44,7 +44,7 @@ def test_a_host_that_does_not_reach_every_hsm_is_no_word_about_all() -> None:
     world.consoles.cluster.connected.discard(HSMS[0])
     ran = hsmctl(world, "user", "list")
     assert ran.code == ExitCode.PARTIAL
-    assert "warning: app1 is connected to 2 of 3 ACTIVE HSMs; the answer covers only those" in ran.err
+    assert "warning: app1 is connected to 2 of 3 ACTIVE HSMs; the others were not checked" in ran.err
 
 
 def test_a_changed_host_key_is_denied() -> None:

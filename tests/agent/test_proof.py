@@ -84,7 +84,7 @@ PROVABLE: Mapping[str, tuple[Make, str]] = {
 UNPROVABLE: Mapping[str, tuple[Make, str]] = {
     "AES that unwraps": (secret(KeyType.AES, 256, "UNWRAP"), "it can only unwrap"),
     "AES that verifies": (secret(KeyType.AES, 256, "VERIFY", "UNWRAP"), "it can only verify and unwrap"),
-    "secret for nothing": (secret(KeyType.GENERIC_SECRET, 256), "it may not be used for anything"),
+    "secret for nothing": (secret(KeyType.GENERIC_SECRET, 256), "it has no permitted uses"),
     "RSA that unwraps": (rsa("UNWRAP"), "it can only unwrap"),
     "RSA that asks for the PIN": (rsa("SIGN", ALWAYS_AUTHENTICATE=True), "it asks for the PIN at every use"),
     "EC that derives": (curve(CURVES["P-256"], "DERIVE"), "it can only derive"),
@@ -223,7 +223,7 @@ def test_an_ec_key_without_any_public_key_is_unproven(original: Token, clone: To
     found = row(original, clone)
 
     assert found.cells == (Cell.UNPROVEN, Cell.UNPROVEN)
-    assert found.reasons == ("it has no public half that any replica shows",)
+    assert found.reasons == ("it has no public key on any HSM or token",)
 
 
 def test_certificates_are_returned_for_verification(original: Token) -> None:

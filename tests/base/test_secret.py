@@ -275,7 +275,7 @@ def test_the_passphrase_of_a_new_key_is_typed_twice(tmp_path: Path) -> None:
     typed = ["right", "rigth", "right", "right", "right"]
     read = passphrases(lambda _: Secret(typed.pop(0)))
     new = {"ca": "new", "key": str(tmp_path / "ca.key")}
-    with pytest.raises(UsageError, match="the two differ"):
+    with pytest.raises(UsageError, match="the two entries do not match"):
         read(new)
     assert read(new) == Secret("right")
     (tmp_path / "ca.key").touch()

@@ -61,7 +61,7 @@ def test_the_creating_call_names_the_tool_and_an_unread_trail_is_unknown() -> No
     world.trail.events = [replace(event, mentions=frozenset({CLUSTER}))]
     assert f"Terraform manages {CLUSTER} (it called CreateCluster)" in warnings(world)
     world.trail.error = Denied("cloudtrail:LookupEvents denied")
-    assert warnings(world).startswith("UNKNOWN whether another tool manages")
+    assert warnings(world).startswith("could not check whether another tool manages")
 
 
 def test_changes_of_settings_warn_too() -> None:

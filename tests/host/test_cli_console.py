@@ -135,13 +135,13 @@ def test_a_refused_password_costs_one_attempt_whoever_tries_again(console: CliCo
     wrong = Login("admin", Secret("guessed-wrong"))
     with pytest.raises(PinRefused, match="Login failed"), console.login(wrong, Role.ADMIN):
         raise AssertionError
-    with pytest.raises(Denied, match="refused at"), console.login(wrong, Role.ADMIN):
+    with pytest.raises(Denied, match="rejected at"), console.login(wrong, Role.ADMIN):
         raise AssertionError
     assert host.attempts == 1
 
 
 @pytest.mark.parametrize(
-    ("flag", "says"), [("lock", "locked; attempts left: unknown"), ("torn", "not the same on every HSM")]
+    ("flag", "says"), [("lock", "locked; attempts left: unknown"), ("torn", "inconsistent across HSMs")]
 )
 def test_nobody_logs_in_as_a_user_who_is_not_sound(console: CliConsole, host: Host, flag: str, says: str) -> None:
     host.state.write_text(f"{flag}\n" + host.state.read_text())
@@ -172,7 +172,7 @@ def test_a_question_nobody_expects_is_not_answered(console: CliConsole, host: Ho
 def test_a_connection_lost_in_the_middle_is_no_refusal(console: CliConsole, host: Host) -> None:
     with console.login(ADMIN, Role.ADMIN) as session:
         host.state.write_text("die\n" + host.state.read_text())
-        with pytest.raises(Unreachable, match="before the answer"):
+        with pytest.raises(Unreachable, match="before the result arrived"):
             session.create_user("alice", Role.CRYPTO_USER, Secret(FRESH))
 
 

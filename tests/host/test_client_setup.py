@@ -97,7 +97,7 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
     )
     found = {(each.component, each.what): each for each in check_client(state, expected, datetime.now(UTC))}
     assert found["cli", "version"].level is FindingLevel.BAD
-    assert found["elsewhere", "addresses"].fix == f"no configure tool writes {other}: correct it by hand"
+    assert found["elsewhere", "addresses"].fix == f"no configure tool manages {other}; edit it by hand"
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,7 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
         ("5.17.2", "hsm2m.medium", FindingLevel.OK, "5.17.2"),
         ("5.18.1", "hsm2m.medium", FindingLevel.OK, "5.18.1"),
         ("6.0", "hsm3.large", FindingLevel.OK, "6.0"),
-        ("latest", "hsm2m.medium", FindingLevel.WARN, "no known version"),
+        ("latest", "hsm2m.medium", FindingLevel.WARN, "not a known version"),
     ],
 )
 def test_old_releases_are_named(version: str, hsm_type: str, level: FindingLevel, says: str) -> None:

@@ -41,7 +41,7 @@ def test_input_output_and_status_arrive_unchanged(command: tuple[str, ...]) -> N
 
 def test_a_command_that_hangs_ends_at_the_deadline() -> None:
     with closing(ExecHost("pod", PLAIN, soon())) as host:
-        with pytest.raises(Unreachable, match="time limit"):
+        with pytest.raises(Unreachable, match="timed out"):
             host.run(("sleep", "30"), b"", soon(0.1))
         assert host.run(("echo", "a"), b"", soon()).stdout == b"a\n"
 
@@ -51,7 +51,7 @@ def test_a_command_without_a_shell_says_why() -> None:
         ExecHost("pod", ("sh", "-c", "echo 'pods \"a\" not found' >&2; exit 1"), soon())
     with pytest.raises(UsageError, match="cannot run /no/such"):
         ExecHost("pod", ("/no/such",), soon())
-    with pytest.raises(UsageError, match="gives a terminal"):
+    with pytest.raises(UsageError, match="allocates a terminal"):
         ExecHost("pod", ("script", "/dev/null", "-qc"), soon())
 
 

@@ -34,7 +34,7 @@ def test_only_hsm_ports_can_be_targets(port: int) -> None:
     "address", ["hsm.example.com", "", "10.0.1.5; reboot", "10.0.1", "fe80::1%eth0", "fe80::1%a\n10.0.0.1"]
 )
 def test_a_host_name_cannot_be_a_target(address: str) -> None:
-    with pytest.raises(UsageError, match="no IP address"):
+    with pytest.raises(UsageError, match="not an IP address"):
         ProbeTarget("hsm-aaaaaaaaaaa", address, 2223)
 
 

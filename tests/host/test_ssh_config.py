@@ -179,6 +179,6 @@ def test_an_ssh_that_hangs_is_given_up_at_the_deadline(tmp_path: Path) -> None:
     program.write_text("#!/bin/sh\nexec sleep 60\n")
     program.chmod(0o700)
     began = time.monotonic()
-    with pytest.raises(Unreachable, match="in time"):
+    with pytest.raises(Unreachable, match="timed out"):
         SshConfig(None, os.fspath(program)).settings(SshAddress(host="app1"), began + 0.2)
     assert time.monotonic() - began < 20

@@ -93,7 +93,7 @@ def test_a_command_that_is_not_there_says_so(host: ClientHost) -> None:
 
 def test_a_command_that_hangs_is_given_up_at_the_deadline_and_the_host_remains(host: ClientHost) -> None:
     began = time.monotonic()
-    with pytest.raises(Unreachable, match="time limit was reached"):
+    with pytest.raises(Unreachable, match="timed out"):
         host.run(["sleep", "10"], b"", soon(0.3))
     assert time.monotonic() - began < 8
     assert host.run(["echo", "there"], b"", soon()).stdout == b"there\n"
@@ -369,7 +369,7 @@ def test_a_server_that_wants_more_than_a_key_is_not_retried(tmp_path: Path) -> N
     server.extra += ("KbdInteractiveAuthentication yes",)
     with (
         running(server),
-        pytest.raises(Denied, match="besides the key it requires keyboard-interactive"),
+        pytest.raises(Denied, match="it requires keyboard-interactive in addition to the key"),
         connected(tmp_path, server),
     ):
         pass
@@ -501,7 +501,7 @@ def test_a_server_that_forwards_nothing_says_nothing_about_hsms(tmp_path: Path) 
 def test_a_lost_connection_is_the_hosts_failure_not_the_targets(server: Sshd, tmp_path: Path) -> None:
     with connected(tmp_path, server) as host:
         host.close()
-        with pytest.raises(Unreachable, match="the connection to app1 is lost"):
+        with pytest.raises(Unreachable, match="lost the connection to app1"):
             host.open_stream(new_address(), PORT, soon())
 
 

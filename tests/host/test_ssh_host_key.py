@@ -161,7 +161,7 @@ def test_a_host_on_another_port_may_be_known_by_its_name_alone(keys: dict[str, s
 def test_a_configuration_without_files_says_so_and_names_another_one(keys: dict[str, str], tmp_path: Path) -> None:
     own = tmp_path / "own"
     host = replace(HOST, own_known_hosts=own, new_host_keys=own)
-    with pytest.raises(Denied, match="this SSH configuration keeps no host keys") as refusal:
+    with pytest.raises(Denied, match="this SSH configuration has no known_hosts file") as refusal:
         check_host_key(host, known_lines(host), shown(keys["right"]))
     subprocess.run(["sh", "-c", refusal.value.hint.partition(": ")[2]], check=True)
     check_host_key(host, known_lines(host), shown(keys["right"]))

@@ -156,12 +156,12 @@ def test_the_password_stays_saved_if_the_answer_is_lost(tmp_path: Path) -> None:
     ("first", "second", "name", "says"),
     [
         ("", "file:/x", "anna", "--sink is missing"),
-        ("file:/x", "", "anna", "two different places"),
-        ("file:/x", "file:/x", "anna", "two different places"),
-        ("file:/x", "file:/y/../x", "anna", "two different places"),
-        ("file:/x", "file:/y", "admin", "is not admin"),
-        ("file:/x", "file:/y", "a:b", "is not admin"),
-        ("paper", "file:/y", "anna", "neither a file"),
+        ("file:/x", "", "anna", "must be saved in different places"),
+        ("file:/x", "file:/x", "anna", "must be saved in different places"),
+        ("file:/x", "file:/y/../x", "anna", "must be saved in different places"),
+        ("file:/x", "file:/y", "admin", "differ from admin"),
+        ("file:/x", "file:/y", "a:b", "differ from admin"),
+        ("paper", "file:/y", "anna", "not a file"),
     ],
 )
 def test_two_places_and_a_valid_second_name_are_needed(

@@ -143,7 +143,7 @@ def refused(world: CaWorld, ran: Ran, code: ExitCode, says: str) -> None:
 
 def test_the_certificate_of_another_key_is_refused(world: CaWorld) -> None:
     world.verified()
-    refused(world, sign(world, "p384", "--ca-cert", "p256.crt"), ExitCode.CONFLICT, "not the certificate of the token")
+    refused(world, sign(world, "p384", "--ca-cert", "p256.crt"), ExitCode.CONFLICT, "not match the key on the token")
 
 
 def test_a_trust_anchor_that_breaks_a_rule_is_refused_before_the_key_is_used(world: CaWorld) -> None:
@@ -167,7 +167,7 @@ def test_a_csr_with_a_wrong_signature_is_not_signed(made: CaWorld) -> None:
         (["--ca-token", "nowhere", "--ca-key", "p384"], ExitCode.CONFLICT, "no token nowhere"),
         (["--ca-token", "vault", "--ca-key", "nobody"], ExitCode.CONFLICT, "no key nobody"),
         (["--ca-token", "vault"], ExitCode.USAGE, "needs --ca-key"),
-        (["--ca-token", "vault", "--ca-key", "p384", "--ca-key-out", "x"], ExitCode.USAGE, "exclude each other"),
+        (["--ca-token", "vault", "--ca-key", "p384", "--ca-key-out", "x"], ExitCode.USAGE, "are mutually exclusive"),
         (["--ca-token", "vault", "--ca-key", "p384", "--ca-passphrase-file", "x"], ExitCode.USAGE, "PIN comes from"),
         (["--ca-token", "vault", "--ca-key", "p384", "--ca-cert", "gone.crt"], ExitCode.CONFLICT, "No such file"),
     ],
@@ -180,7 +180,7 @@ def test_wrong_ca_options_are_refused(world: CaWorld, words: list[str], code: Ex
 def test_a_key_without_a_certificate_on_the_token_needs_a_file(world: CaWorld) -> None:
     world.verified()
     world.works("key", "generate", "ec", "--label", "bare", "--on", "vault")
-    refused(world, sign(world, "bare"), ExitCode.CONFLICT, "vault holds 0 with its id")
+    refused(world, sign(world, "bare"), ExitCode.CONFLICT, "vault has no certificate")
 
 
 def test_a_ca_in_one_file_signs_and_its_key_is_not_stored(world: CaWorld) -> None:

@@ -73,7 +73,7 @@ def test_an_initialization_with_another_certificate_is_an_error(tmp_path: Path) 
     with pytest.raises(Killed):
         estate.run()
     estate.plane.claims[:] = [STRANGER.sign(REQUEST, NOW)]
-    with pytest.raises(Conflict, match="another certificate"):
+    with pytest.raises(Conflict, match="a different certificate"):
         estate.run()
 
 
@@ -184,7 +184,7 @@ def test_each_step_names_the_next_command(tmp_path: Path) -> None:
     for part in (
         "csr fetched",
         "identity verified",
-        "CSR signed by the CA of the context",
+        "CSR signed by the context's CA",
         "InitializeCluster accepted",
     ):
         assert part in written

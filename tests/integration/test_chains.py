@@ -49,7 +49,7 @@ def test_the_valid_issuer_that_signed_is_sent_and_the_root_is_not(step) -> None:
 @pytest.mark.parametrize(
     ("issuers", "words"),
     [
-        ((REKEYED, POLICY, ROOT), "not by the key of the given CN=Issuing"),
+        ((REKEYED, POLICY, ROOT), "not signed by the key of the given CN=Issuing"),
         ((EXPIRED, POLICY), "CN=Issuing is valid only"),
         ((Holder("Issuing", POLICY, ca=False, key=ISSUING.key),), "not a CA"),
         ((ISSUING, Holder("Policy", ROOT, levels=0, key=POLICY.key)), "permits 0 levels"),

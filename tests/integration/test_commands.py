@@ -43,14 +43,14 @@ def test_the_pin_is_only_in_files_that_one_user_can_read(world) -> None:
 def test_a_plan_shows_the_lines_and_changes_nothing(world) -> None:
     out = world.do(f"integration plan {SITE} haproxy").out
     assert "-   chroot /var/lib/haproxy" in out
-    assert "chroot is switched off" in out
+    assert "chroot is disabled" in out
     assert (world.host.files, world.host.ran) == (BARE, [])
 
 
 @pytest.mark.parametrize(("refused", "restarts"), [("nginx -t", 0), ("systemctl restart nginx", 2), ("handshake", 2)])
 def test_a_failure_puts_the_earlier_files_back_and_closes_the_operation(world, refused, restarts) -> None:
     world.host.refuses = refused
-    assert "the earlier files are back" in world.do(APPLY, 5).err
+    assert "the previous files were restored" in world.do(APPLY, 5).err
     assert (world.host.files, world.host.ran.count("systemctl restart nginx")) == (BARE, restarts)
     assert not world.do("operation list -o name").out
 
@@ -86,7 +86,7 @@ def test_a_request_goes_out_and_only_its_own_certificate_comes_in(world) -> None
     assert world.host.files == BARE
     assert "belongs to another key" in world.do(f"{apply} --cert ca.pem", 5).err
     world.do("key issue ca requests/web-ec.csr --ca-cert ca.pem --out web.pem")
-    assert "is not for b.test" in world.do(f"{apply} --cert web.pem --server-name b.test", 5).err
+    assert "is not valid for b.test" in world.do(f"{apply} --cert web.pem --server-name b.test", 5).err
     world.do(f"{apply} --cert ca.pem --cert web.pem")
     assert world.host.served == (world.folder / "web.pem").read_text()
 
@@ -98,7 +98,7 @@ def test_a_request_goes_out_and_only_its_own_certificate_comes_in(world) -> None
             "/etc/systemd/system/nginx.service.d/hsmctl-web.conf",
             {"content": ""},
             "environment",
-            "without the variables",
+            "without the library's environment variables",
         ),
         (
             "/etc/nginx/nginx.conf",
@@ -106,10 +106,10 @@ def test_a_request_goes_out_and_only_its_own_certificate_comes_in(world) -> None
             "configuration",
             "from its workers",
         ),
-        (f"{WEB}/openssl.cnf", {"content": ""}, "OpenSSL", "does not load the library"),
-        (f"{WEB}/pin", {"content": f"{USER}:{PASSWORD}\n"}, "PIN", "is not the PIN"),
+        (f"{WEB}/openssl.cnf", {"content": ""}, "OpenSSL", "does not load the HSM library"),
+        (f"{WEB}/pin", {"content": f"{USER}:{PASSWORD}\n"}, "PIN", "HSM does not accept the PIN"),
         (f"{WEB}/pin", {"mode": 0o440}, "rights", "other users can read"),
-        (f"{WEB}/run", {"owner": "www-data"}, "rights", "other users can change"),
+        (f"{WEB}/run", {"owner": "www-data"}, "rights", "other users"),
     ],
 )
 def test_a_damaged_file_is_named_not_tried_and_repaired(world, path, change, what, words) -> None:
@@ -134,7 +134,9 @@ def test_a_server_that_was_not_restarted_or_cannot_open_the_library_is_named(wor
 def test_what_cannot_be_read_is_never_ok(world) -> None:
     world.do("integration check", 3)
     world.host.files[f"{WEB}/integration.json"] = HostFile("{")
-    assert "not the record" in world.do("integration check -o nagios", 3).out + world.problems()["host"]
+    assert (
+        "it is not an integration record:" in world.do("integration check -o nagios", 3).out + world.problems()["host"]
+    )
     world.host.connections = 0
     assert "no answer from app1" in world.do("integration check web", 3).out
 
@@ -144,7 +146,7 @@ def test_what_cannot_be_read_is_never_ok(world) -> None:
     [
         ("--server-name 'a.test; include /x'", "a DNS name"),
         ("--listen 70000", "IP:PORT"),
-        ("--ca-key ca", "one source"),
+        ("--ca-key ca", "one certificate source"),
         ("--generate ec-p384", "at most one RSA key and one EC key"),
         ("--library cloudhsm-engine", "choose pkcs11-provider or pkcs11-engine"),
         ("--home /srv", "it is for tomcat, oracle"),

@@ -33,7 +33,7 @@ def test_a_block_is_written_once_and_leaves_the_changes_of_others(text, place) -
 
 
 def test_a_block_without_its_end_is_not_guessed() -> None:
-    with pytest.raises(Conflict, match="mark of hsmctl is missing"):
+    with pytest.raises(Conflict, match="an hsmctl marker line is missing"):
         without_block("web", "a.conf", with_block("web", BLOCK, "").replace(": end", ""))
 
 

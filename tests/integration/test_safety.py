@@ -76,7 +76,7 @@ def test_a_link_to_nothing_is_neither_replaced_nor_deleted(world, path) -> None:
     world.host.files.update(link)
     assert path in world.problems()["other files"]
     world.do("integration apply web", 5)
-    assert f"{path} stays" in world.do(REMOVE).err
+    assert f"{path} is kept" in world.do(REMOVE).err
     assert world.host.files == BARE | link
 
 
@@ -94,7 +94,7 @@ def test_a_file_that_somebody_put_in_the_place_of_ours_stays(world) -> None:
     world.do(APPLY)
     world.host.files[SITE] = THEIRS
     world.do("integration apply web", 5)
-    assert f"{SITE} stays" in world.do(REMOVE).err
+    assert f"{SITE} is kept" in world.do(REMOVE).err
     assert world.host.files == BARE | {SITE: THEIRS}
 
 

@@ -67,7 +67,7 @@ def test_encryption_keeps_to_the_limits(world, algorithm, size):
 
 def test_what_cloudhsm_does_not_take_is_named(world):
     world.key("sign ed /dev/zero", ExitCode.USAGE, "at most 16,000 bytes")
-    world.key("encrypt data /dev/null --algorithm aes-gcm --iv-length 16 --out out", ExitCode.USAGE, "generates the IV")
+    world.key("encrypt data /dev/null --algorithm aes-gcm --iv-length 16 --out out", ExitCode.USAGE, "generates the")
     assert not Path("out").exists()
 
 

@@ -23,7 +23,7 @@ EC = Key(identity=Identity(ObjectClass.PRIVATE, b"", b"k"), key_type="EC", curve
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("generate x25519 --label k", "no X25519"),
+        ("generate x25519 --label k", "not support X25519"),
         ("generate ed25519 --label k", "only in NON_FIPS mode"),
         ("generate ml-dsa --label k", "does not emulate"),
         ("generate generic --size 8 --label k", "at least 112"),
@@ -31,10 +31,10 @@ EC = Key(identity=Identity(ObjectClass.PRIVATE, b"", b"k"), key_type="EC", curve
         ("generate rsa --label k --attr sensitive=false", "is sensitive"),
         ("generate ec --label k --attr public.private=false", "is private"),
         ("generate aes --label k --attr copyable=false", "copyable"),
-        ("derive k --hkdf sha256 --label new", "no HKDF"),
+        ("derive k --hkdf sha256 --label new", "not support HKDF"),
         ("sign k /dev/null --algorithm rsa-pss --mgf-hash sha1", "same hash"),
         ("encrypt k /dev/null --algorithm rsa-pkcs --out out", "FIPS mode"),
-        ("encrypt k /dev/null --algorithm aes-gcm --iv-length 16 --out out", "generates the IV"),
+        ("encrypt k /dev/null --algorithm aes-gcm --iv-length 16 --out out", "generates the"),
     ],
 )
 def test_a_fips_cluster_is_not_asked_for_what_it_cannot_do(line, why, tmp_path, monkeypatch):
@@ -48,7 +48,7 @@ def test_a_fips_cluster_is_not_asked_for_what_it_cannot_do(line, why, tmp_path, 
 def test_attributes_are_not_changed_through_the_library(line):
     token = TokenEntry(name="prod", module="/opt/cloudhsm/lib/libcloudhsm_pkcs11.so")
     ran = hsmctl(World(), "key", *line.split(), context=Context(name="prod", tokens=(token,)))
-    assert (ran.code, "only cloudhsm-cli can" in ran.err) == (ExitCode.USAGE, True), ran.err
+    assert (ran.code, "this requires cloudhsm-cli" in ran.err) == (ExitCode.USAGE, True), ran.err
 
 
 def test_the_library_decides_if_the_mode_is_not_known():

@@ -45,7 +45,7 @@ def world(tmp_path: Path) -> ClusterWorld:
 def test_an_hsm_without_the_copy_is_named_and_checked_again(world: ClusterWorld) -> None:
     ran = world.run(*COPY)
     assert ran.code == ExitCode.PARTIAL, ran.err
-    assert "seen on beta, not in time on gamma" in ran.err
+    assert "present on beta; timed out waiting for gamma" in ran.err
     (operation,) = world.run("operation", "list", "-o", "name").out.split()
     assert world.run("operation", "resume", operation).code == ExitCode.PARTIAL
     world.real.mirror("gamma", "beta")

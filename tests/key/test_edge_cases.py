@@ -174,7 +174,9 @@ def test_key_wrap(world, algorithm, size):
     for data, code in ((flipped(wrapped, 0), REFUSED), (wrapped[:-8], REFUSED), (base64.b64encode(wrapped), 0)):
         Path("in").write_bytes(data)
         world.key(
-            f"unwrap in {options} --kind generic --extractable --label w{size}", code, "changed data" * bool(code)
+            f"unwrap in {options} --kind generic --extractable --label w{size}",
+            code,
+            ", or the data was modified" * bool(code),
         )
     assert world.made(f"wrap w{size} {options}") == wrap(SECRET, LARGE[:size] + bytes(-size % 8))
 
@@ -221,7 +223,7 @@ def test_ecdh(world):
         ("sign rsa in --algorithm rsa-pss --salt-length 223", ExitCode.USAGE, "0 to 222"),
         ("sign rsa in --algorithm rsa-pss --mgf-hash sha1", REFUSED, "same hash for the mask"),
         ("sign rsa /dev/zero --prehashed", ExitCode.USAGE, "invalid digest"),
-        ("sign rsa /dev/zero --timeout 20ms", ExitCode.UNKNOWN, "time limit"),
+        ("sign rsa /dev/zero --timeout 20ms", ExitCode.UNKNOWN, "timed out"),
         ("mac rsa in", ExitCode.CONFLICT, "it is a private-key"),
         ("derive ec --peer in --info x", ExitCode.USAGE, "only for HKDF"),
         ("wrap aes --by kek", REFUSED, "--extractable"),

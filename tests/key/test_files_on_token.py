@@ -30,7 +30,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenWorld]:
 def test_a_certificate_is_stored_only_for_its_own_key(world: TokenWorld) -> None:
     for key, file in (("web", "other.crt"), ("web", "code.crt"), ("code", "web.crt")):
         ran = world.run("key", "cert", "import", file, "--label", "c", "--key", key, "--on", "alpha")
-        assert (ran.code, "its public key is not that of" in ran.err) == (ExitCode.CONFLICT, True)
+        assert (ran.code, "its public key does not match" in ran.err) == (ExitCode.CONFLICT, True)
     for key in ("web", "code"):
         world.ok("key", "cert", "import", f"{key}.crt", "--label", key, "--key", key)
 

@@ -18,7 +18,7 @@ def test_a_new_key_is_listed_by_every_hsm() -> None:
 
     assert ran.code == ExitCode.OK
     assert "payments  AES-256  secret-key  0a01" in ran.out
-    assert f"✓ seen on 3 replicas: {', '.join(HSMS)}" in ran.out
+    assert f"✓ Present on {', '.join(HSMS)}" in ran.out
     assert [world.tokens.held[name][-1].identity.label for name in HSMS] == [b"payments"] * 3
 
 
@@ -36,8 +36,8 @@ def test_a_key_missing_on_an_hsm_is_a_partial_result() -> None:
     ran = hsmctl(world, "key", "generate", "AES", "--label", "lonely", "--on", HSMS[1])
 
     assert ran.code == ExitCode.PARTIAL
-    assert f"seen on 1 replica: {HSMS[1]}" in ran.out
-    assert f"× not seen in time on {HSMS[0]}, {HSMS[2]}" in ran.out
+    assert f"Present on {HSMS[1]}" in ran.out
+    assert f"× Timed out waiting for the key on {HSMS[0]}, {HSMS[2]}" in ran.out
 
 
 def test_the_journal_records_start_and_end() -> None:

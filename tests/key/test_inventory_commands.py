@@ -18,7 +18,7 @@ def test_objects_are_counted_by_type() -> None:
     ran = hsmctl(hostile(), "key", "inventory")
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines()[1].split() == ["AES-256", "secret-key", "6", "1"]
-    assert "6 objects seen as " in ran.out
+    assert "6 objects visible to " in ran.out
 
 
 def test_the_cyclonedx_file_is_valid_for_any_labels() -> None:
@@ -39,7 +39,7 @@ def test_a_file_has_the_same_content_as_standard_output(tmp_path: Path) -> None:
     out = tmp_path / "keys.csv"
     ran = hsmctl(hostile(), "key", "inventory", "-o", "csv", "--out", str(out))
     assert ran.out == ""
-    assert "6 objects seen as " in ran.err
+    assert "6 objects visible to " in ran.err
     assert out.read_text() == hsmctl(hostile(), "key", "inventory", "-o", "csv").out
     again = hsmctl(World(), "key", "inventory", "-o", "csv", "--out", str(out))
     assert again.code == ExitCode.CONFLICT

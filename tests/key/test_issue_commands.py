@@ -42,7 +42,7 @@ def test_the_chain_is_valid_for_its_purpose_and_recorded(world, profile):
     names = "-verify_hostname web.test -verify_ip 10.0.0.1"
     openssl(f"verify -x509_strict -CAfile root.pem -untrusted {profile} -purpose ssl{profile} {names} {profile}")
     assert world.recorded()[-1]["certificate"] == made.document["data"]["certificate"]
-    assert "expires with that of its CA" in made.document["warnings"][0]
+    assert "expires together with the CA" in made.document["warnings"][0]
 
 
 def test_a_request_cannot_make_itself_a_ca_and_its_common_name_becomes_a_host(world):
@@ -63,7 +63,7 @@ def test_a_request_cannot_make_itself_a_ca_and_its_common_name_becomes_a_host(wo
         ("issuing web.csr --days 200", ExitCode.CONFLICT, "the CA certificate expires on"),
         ("issuing web.csr --for ca", ExitCode.CONFLICT, "path length is 0"),
         ("issuing web.csr --path-length 1", ExitCode.USAGE, "only for CA"),
-        ("issuing web.csr --ca-cert root.pem", ExitCode.CONFLICT, "not that of issuing"),
+        ("issuing web.csr --ca-cert root.pem", ExitCode.CONFLICT, "does not match issuing"),
         ("issuing web.csr --out root.pem", ExitCode.CONFLICT, "the file exists"),
         ("web web.csr --ca-cert self.pem", ExitCode.CONFLICT, "not a CA certificate"),
         ("root web.csr", ExitCode.CONFLICT, "--ca-cert FILE"),

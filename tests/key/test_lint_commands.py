@@ -47,8 +47,8 @@ def test_every_rule_is_kept_only_if_every_rule_was_checked() -> None:
     ran = hsmctl(judged(), "key", "lint")
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines() == [
-        "✓ kept: KY-01, KY-02, KY-03, KY-04, KY-05, KY-06, KY-07, KY-08, KY-09, KY-10",
-        f"✓ nothing found in 5 of 5 objects seen as crypto_user on {HSMS[0]}",
+        "✓ passed: KY-01, KY-02, KY-03, KY-04, KY-05, KY-06, KY-07, KY-08, KY-09, KY-10",
+        f"✓ No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}",
     ]
 
 
@@ -58,12 +58,12 @@ def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
     ran = hsmctl(world, "key", "lint", "--rule", "KY-01", "--rule", "KY-09")
     assert ran.code == ExitCode.PARTIAL
     assert ran.out.splitlines() == [
-        "? KY-09 could not be checked for 5 keys: sharing and approvals are known only to cloudhsm-cli: app1:",
+        "? KY-09 could not be checked for 5 keys: only cloudhsm-cli reports sharing and quorum values: app1:",
         "  no route to host",
         "  next  hsmctl client list",
         "",
-        "✓ kept: KY-01",
-        f"? nothing found in 5 of 5 objects seen as crypto_user on {HSMS[0]}; not fully checked: KY-09",
+        "✓ passed: KY-01",
+        f"? No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}; incomplete: KY-09",
     ]
     told = json.loads(hsmctl(world, "key", "lint", "-o", "json").out)["data"]
     assert [(each["rule"], each["keys"]) for each in told["unjudged"]] == [("KY-09", 5)]
@@ -94,7 +94,7 @@ def test_old_and_widely_shared_keys_are_found_with_a_command() -> None:
     world.clock.sleep(timedelta(days=800).total_seconds())
     old = hsmctl(world, "key", "lint", "--rule", "KY-07").out
     assert "5 keys, each is 800 days old; the limit is 730" in " ".join(old.split())
-    assert hsmctl(world, "key", "lint", "--rule", "KY-07", "--max-age", "900").out.startswith("✓ kept: KY-07")
+    assert hsmctl(world, "key", "lint", "--rule", "KY-07", "--max-age", "900").out.startswith("✓ passed: KY-07")
 
 
 def test_lint_has_monitoring_output() -> None:

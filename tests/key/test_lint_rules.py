@@ -156,7 +156,7 @@ def test_an_unknown_size_is_unjudged(key: Key, why: str) -> None:
         ),
         (
             KeyOrigin(at=NOW - timedelta(days=10), made=False, source="seen"),
-            "? its age is unknown: it was first seen less than one cryptoperiod ago",
+            "? the key's age is unknown (first seen less than one cryptoperiod ago)",
         ),
     ],
 )
@@ -166,7 +166,7 @@ def test_a_key_is_young_only_if_its_creation_is_known(birth: KeyOrigin, saw: str
 
 def test_unrecorded_and_ambiguous_keys_have_no_age() -> None:
     born = {GOOD.identity: KeyOrigin(at=NOW, made=True, source="made")}
-    assert "this machine has no record of it" in outcome(asked(AES, "KY-07", beside=KeyRecords(now=NOW, births=born)))
+    assert "this machine has no record" in outcome(asked(AES, "KY-07", beside=KeyRecords(now=NOW, births=born)))
     verdict = judge((GOOD, GOOD), LintOptions(rules=["KY-07"]), KeyRecords(now=NOW, births=born))
     assert [len(each.keys) for each in verdict.unjudged] == [2]
     closed = KeyRecords(now=NOW, births=Doubt("the journal cannot be read", "ls"))
@@ -197,7 +197,7 @@ def generated(on: str = "hsm-1", **more: object) -> list[dict[str, object]]:
 def test_the_journal_gives_the_age_of_keys_created_on_this_token() -> None:
     names = {"class": "private-key", "id": "01", "label": GOOD.identity.label.hex()}
     other = {f"to_{name}": value for name, value in {**names, "label": "aa"}.items()}
-    made = KeyOrigin(at=NOW, made=True, source=f"hsmctl made it on {NOW:%Y-%m-%d}")
+    made = KeyOrigin(at=NOW, made=True, source=f"created by hsmctl on {NOW:%Y-%m-%d}")
     assert journal_origins(generated(), "", ["hsm-1"]) == {GOOD.identity: made}
     assert journal_origins(generated()[:1], "", ["hsm-1"]) == {}
     assert journal_origins(generated("elsewhere"), "", ["hsm-1"]) == {}
@@ -241,6 +241,6 @@ def test_missing_and_ambiguous_reports_are_unjudged() -> None:
     assert outcome(asked(GOOD, "KY-09", beside=one, guarded=["tls-*"])).startswith(
         "can be used and changed without approvals"
     )
-    assert outcome(asked(GOOD, "KY-09")) == "? it was not asked for"
+    assert outcome(asked(GOOD, "KY-09")) == "? the rule was not selected"
     beyond = asked(GOOD, "KY-09", beside=KeyRecords(now=NOW, beyond={"KY-09": "a token's keys have one user"}))
     assert (beyond.unjudged, [judged.beyond for judged in beyond.rules]) == ((), ["a token's keys have one user"])

@@ -35,7 +35,7 @@ def test_status_lists_refused_users_with_hsm_and_time(folder: Path) -> None:
     ran = hsmctl(World(), "login", "status", folder=folder)
     assert ran.code == ExitCode.OK
     assert [line.split() for line in ran.out.splitlines()] == [
-        ["USER", "REALM", "REFUSED", "BY", "AT"],
+        ["USER", "CLUSTER", "OR", "TOKEN", "REJECTED", "BY", "AT"],
         ["×", "ops_cu", CLUSTER, HSMS[0], "2026-11-23", "02:10:00", "UTC"],
         ["×", "app_cu", "onprem-1", "onprem-1", "2026-11-23", "02:10:00", "UTC"],
     ]
@@ -50,7 +50,10 @@ def test_reset_of_one_user_keeps_the_others(folder: Path) -> None:
     world = World()
     ran = hsmctl(world, "login", "reset", "ops_cu", folder=folder)
     assert ran.code == ExitCode.OK
-    assert ran.out == f"the PIN of ops_cu on {CLUSTER}, refused by {HSMS[0]}, can be tried again\n"
+    assert ran.out == (
+        f"Cleared the failed login of ops_cu on {CLUSTER} (rejected by {HSMS[0]}); the next command will try "
+        "the PIN again\n"
+    )
     assert hsmctl(World(), "login", "status", "-o", "name", folder=folder).out == "app_cu\n"
     assert world.journal.written == [
         {"kind": "login-reset", "logins": [{"realm": CLUSTER, "user": "ops_cu", "refused_by": HSMS[0]}]}
@@ -61,16 +64,16 @@ def test_reset_without_a_user_resets_all(folder: Path) -> None:
     world = World()
     assert hsmctl(world, "login", "reset", "-o", "name", folder=folder).out == "ops_cu\napp_cu\n"
     again = hsmctl(world, "login", "reset", folder=folder)
-    assert (again.code, again.out, again.err) == (ExitCode.OK, "", "no PIN was refused: there is nothing to reset\n")
+    assert (again.code, again.out, again.err) == (ExitCode.OK, "", "no failed logins to reset\n")
     assert len(world.journal.written) == 1
-    assert hsmctl(World(), "login", "status", folder=folder).err == "no PIN was refused\n"
+    assert hsmctl(World(), "login", "status", folder=folder).err == "no failed logins recorded on this machine\n"
 
 
 def test_reset_of_an_unknown_user_lists_the_refused_ones(folder: Path) -> None:
     ran = hsmctl(World(), "login", "reset", "ops", folder=folder)
     assert ran.code == ExitCode.CONFLICT
     assert ran.err.splitlines() == [
-        "hsmctl: user ops: no PIN of this user was refused; refused users: app_cu, ops_cu",
+        "hsmctl: user ops: this user has no failed login; users with failed logins: app_cu, ops_cu",
         "hint: hsmctl login status",
     ]
 

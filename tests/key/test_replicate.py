@@ -76,7 +76,7 @@ class Clones(MemoryConsoles):
             self.sent.append(found.label)
             self.clone.keys += (found,)
             if found.label == self.lost_at:
-                raise Unreachable("key replicate", "the connection ended before the answer")
+                raise Unreachable("key replicate", "the connection closed before the result arrived")
 
         session.replicate_user, session.replicate_key = user, one_key
 

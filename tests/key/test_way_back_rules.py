@@ -21,8 +21,8 @@ KEY = Key(identity=Identity(ObjectClass.SECRET, b"1", b"kek"), key_type="AES")
     ("hours", "made", "says"),
     [
         (-1, False, "2027-01-08. To restore"),
-        (1, True, "no backup can restore kek"),
-        (1, False, "may be older than kek"),
+        (1, True, "no backup contains kek"),
+        (1, False, "may predate kek"),
     ],
 )
 def test_the_plan_compares_the_backup_with_the_key(hours, made, says):

@@ -50,7 +50,7 @@ def test_a_key_store_from_creation_to_deletion_with_a_password_that_only_kms_get
 
 
 BROKEN = {
-    "it has 1 HSM in 1 zone": lambda world: world.put(replace(world.cluster, hsms=world.cluster.hsms[:1])),
+    "it has 1 HSM in 1 AZ": lambda world: world.put(replace(world.cluster, hsms=world.cluster.hsms[:1])),
     "eu-south-2 has none": lambda world: world.put(replace(world.cluster, region="eu-south-2")),
     "subnet-c was deleted": last_subnet,
     "subnet-c is full": lambda world: last_subnet(world, 0),
@@ -87,7 +87,7 @@ def test_a_private_key_in_the_file_of_the_ca_is_not_sent(world):
 def test_without_a_client_host_the_user_is_unknown_and_its_password_can_be_typed(world):
     world.change_user(password=KNOWN_PASSWORD)
     world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", "hsmctl net probe")
-    assert "(unknown)" in world.run("kms store preflight", 6).out
+    assert "? cannot check that" in world.run("kms store preflight", 6).out
     assert "--ask-password" in world.run("kms store create orders", 5).err
     world.run("kms store create orders --ask-password")
     assert "UNKNOWN whether kmsuser is on every HSM" in world.run("kms store connect").err
@@ -142,7 +142,7 @@ def test_a_refused_password_is_not_tried_again_even_after_disconnecting(world):
     failed(world, "INVALID_CREDENTIALS")
     world.run("kms store connect", 5)
     world.run("kms store disconnect")
-    assert "five attempts" in world.run("kms store connect", 5).err
+    assert "five failed attempts" in world.run("kms store connect", 5).err
     world.run("kms store repair")
     assert len(world.tried) == len(set(world.tried)) == 2
 
@@ -208,7 +208,7 @@ def test_a_wrong_password_of_the_admin_does_not_begin_an_outage(world):
 def test_a_key_store_moves_only_to_a_clone_whose_backup_has_its_keys(world):
     world.connected().run("kms key create --alias invoices")
     repair = "kms store repair --allow-outage x"
-    assert "is a clone of" in world.run(f"{repair} {clone(world, certificates=Certificates(cluster='x'))}", 5).err
+    assert "is not a clone of" in world.run(f"{repair} {clone(world, certificates=Certificates(cluster='x'))}", 5).err
     older = clone(world, source_backup_id=world.plane.backups(CLUSTER)[0].backup_id)
     assert "--allow-old-backup" in world.run(f"{repair} {older}", 5).err
     world.run(f"{repair} {older} --allow-old-backup x")

@@ -36,7 +36,7 @@ def test_a_broken_rule_says_what_why_and_the_next_step() -> None:
     ran = check(here)
     assert ran.code == ExitCode.NO
     told = "\n".join(ran.out.splitlines()[3:])
-    assert told.startswith("× IA-04 high: nobody can delete clusters, HSMs or backups without a condition such as MFA")
+    assert told.startswith("× IA-04 high: deleting clusters, HSMs or backups should require a condition such as MFA")
     assert "– user/dev can destroy clusters, HSMs or backups: cloudhsm:DeleteBackup" in told
     assert "next  aws iam put-user-policy --user-name dev" in told
 
@@ -46,7 +46,7 @@ def test_what_iam_does_not_allow_is_unknown() -> None:
     here.account.iam_error = Denied("iam:GetAccountSummary denied", "no policy", "hsmctl iam policy auditor")
     ran = check(here)
     assert ran.code == ExitCode.PARTIAL
-    assert "? IA-01 unknown: the account's root user has MFA and no access keys" in ran.out
+    assert "? IA-01 unknown: the root user should have MFA and no access keys" in ran.out
     assert "next  hsmctl iam policy auditor" in ran.out
     assert json.loads(check(here, "-o", "json").out)["data"]["counts"]["unknown"] == 3
 
@@ -85,7 +85,7 @@ def test_a_whole_check_covers_clusters_and_account_and_asks_for_no_password() ->
     report = connection.use(PostureChecks).check(PostureOptions())
     assert {each.scope for each in report.results} == {CLUSTER, report.account}
     (keys,) = [each for each in report.results if each.rule.rule_id == "KY-01"]
-    assert "would have to be typed" in keys.observations[0].says
+    assert "password is not stored" in keys.observations[0].says
 
 
 def test_ocsf_events_match_the_models_of_the_schema() -> None:

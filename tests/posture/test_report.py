@@ -43,7 +43,14 @@ def test_the_page_names_its_maker_the_lab_the_users_and_what_the_summary_leaves_
     report(here, tmp_path)
     page = (tmp_path / "report.html").read_text()
     assert not [
-        text for text in ("UTC by arn:aws:", "an emulation", "<th>Approver</th>", " and 1 more<") if text not in page
+        text
+        for text in (
+            "UTC by arn:aws:",
+            "This report covers hsmctl's emulated lab. It is not evidence about a real account or HSM.",
+            "<th>Approver</th>",
+            " and 1 more<",
+        )
+        if text not in page
     ]
     assert re.findall(r'href="#(.*?)"', page) == re.findall(r'<h2 id="(.*?)"', page) != []
 

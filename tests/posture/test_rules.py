@@ -449,7 +449,7 @@ SHARED = Ok(dict.fromkeys(SUBNETS, SubnetSettings(free_addresses=99, gives_publi
         ("LG-06", alarm(dimensions={}), "failed", "never fire"),
         ("LG-06", alarm(dimensions={"Region": REGION}), "passed", ""),
         ("LG-06", alarm(dimensions={"ClusterId": CLUSTER, "HsmId": HSMS[0]}), "failed", HSMS[1]),
-        ("LG-06", alarm(recipients=NOBODY), "failed", "reaches nobody"),
+        ("LG-06", alarm(recipients=NOBODY), "failed", "notifies nobody"),
         ("LG-06", alarm(statistic=""), "unknown", "review"),
         ("BK-03", {"copies": Ok(BackupCopies(copies=(), unread={}, denied=("us-east-1",)))}, "not applicable", "deny"),
         ("BK-07", {"copies": Ok(BackupCopies(copies=(), unread={}, denied=("us-east-1",)))}, "passed", ""),
@@ -507,7 +507,7 @@ def test_a_waiver_counts_until_its_date_and_for_what_it_names(about: str, days: 
     if outcome is PostureOutcome.WAIVED:
         assert "ticket 4711" in found.observations[0].waiver
     if days < 0:
-        assert f"its waiver ended on {date(2026, 11, 22)}" in found.observations[0].says
+        assert f"its waiver expired on {date(2026, 11, 22)}" in found.observations[0].says
 
 
 def test_a_certificate_that_expires_soon_is_less_severe_than_an_expired_one() -> None:

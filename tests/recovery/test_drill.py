@@ -40,7 +40,7 @@ def crashed(world, moment):
 def test_a_good_backup_passes_with_both_kinds_of_cloudhsm_cli(world, own_file, hsms):
     world.recovery.own_file = own_file
     ran = world.drill("-o", "json")
-    assert ran.document["data"]["says"] == "5 keys seen as crypto_user and 3 users came back (reported)"
+    assert ran.document["data"]["says"] == "restored 5 keys (checked as user crypto_user) and 3 users"
     assert (ran.code, world.plane.bought, world.left()) == (0, 1 + hsms, set())
     validate(ran.document, "backup.drill@1")
 
@@ -84,7 +84,7 @@ def test_every_difference_is_named(world):
 
 @pytest.mark.parametrize(
     ("counts", "code", "says"),
-    [((9,), 0, "only by their number"), ((7,), 1, "2 in the backup, 4 in the manifest"), ((), 0, "not compared")],
+    [((9,), 0, "by count only"), ((7,), 1, "2 in the backup, 4 in the manifest"), ((), 0, "not compared")],
 )
 def test_keys_of_other_users_are_counted(tmp_path, counts, code, says):
     world = DrillWorld(tmp_path)
@@ -121,7 +121,7 @@ def test_a_full_quota_is_refused_before_anything_is_bought(world):
 
 def test_a_configuration_that_add_cluster_could_lose_is_not_changed(world):
     world.recovery.own_file, world.clients.ids = False, ("",)
-    assert "its cluster has no id there" in world.drill().err
+    assert "the cluster in that configuration has no ID" in world.drill().err
     assert world.plane.bought == 0
 
 
@@ -181,7 +181,7 @@ def test_in_doubt_the_cluster_stays_and_the_drill_is_open(world, change, says):
 def test_the_last_backup_of_the_keys_stays(world):
     operation = crashed(world, BEFORE_COMPARISON)
     world.plane.backup_list = ()
-    assert "last copy of the keys" in world.run("operation", "resume", operation, *CONFIRM).err
+    assert "last copy of its keys" in world.run("operation", "resume", operation, *CONFIRM).err
     assert [each.state for each in world.plane.backup_list] == ["ready"]
 
 

@@ -26,7 +26,7 @@ POINT = "04" + "ab" * 64
 def test_a_cluster_that_was_not_seen_healthy_gets_no_manifest(tmp_path, spoil):
     world = DrillWorld(tmp_path)
     spoil(world)
-    assert "was not seen to be healthy" in world.sign().err
+    assert "could not be confirmed healthy" in world.sign().err
     assert f"no manifest of {CLUSTER}" in world.drill().err
 
 
@@ -35,8 +35,8 @@ def test_a_manifest_needs_its_signer_its_user_and_its_bytes(tmp_path):
     DrillWorld(tmp_path).sign("--out", file)
     words = ("backup", "drill", "--dry-run", "--manifest", file, "--signer", f"{file}.pem")
     assert elsewhere.run(*words).code == elsewhere.run("posture", "verify", file).code == 0
-    assert "the journal does not know the key" in elsewhere.run(*words[:-2]).err
-    assert "another crypto user" in elsewhere.run(*words, context=replace(lab_context(), user="bob")).err
+    assert "its signing key" in elsewhere.run(*words[:-2]).err
+    assert "a different crypto user" in elsewhere.run(*words, context=replace(lab_context(), user="bob")).err
     file.write_text(file.read_text().replace("kek-1", "kek-9"))
     assert "it was changed" in elsewhere.run(*words).err
 

@@ -30,7 +30,12 @@ RELOADED_ONLY = (
     f"{RESTART.format('nginx')}; cp -a /run/kept/. /etc/nginx"
 )
 FAILURES = (
-    ("the service does not get the variables", WITHOUT_ENVIRONMENT, "environment", "without the variables"),
+    (
+        "the service does not get the variables",
+        WITHOUT_ENVIRONMENT,
+        "environment",
+        "without the library's environment variables",
+    ),
     (
         "NGINX hides them from its workers",
         "sed -i '/^env SOFTHSM/d' /etc/nginx/nginx.conf",
@@ -45,7 +50,7 @@ FAILURES = (
         "through the engine",
     ),
     ("the workers cannot open the token", "chown -R root /var/lib/hsmctl/web", "access", "www-data cannot open"),
-    ("the PIN lacks the user's name", f"sed -i s/^ops_cu:// {WEB}/pin", "PIN", "is not the PIN"),
+    ("the PIN lacks the user's name", f"sed -i s/^ops_cu:// {WEB}/pin", "PIN", "HSM does not accept the PIN"),
     ("the certificate is another key's", f"cp root.pem {WEB}/ec.crt", "certificate", "another key"),
     ("the server was not restarted", RELOADED_ONLY, "service", "needs a restart"),
     ("everybody can read the PIN", f"chmod 644 {WEB}/pin", "rights", "other users can read"),
@@ -125,7 +130,7 @@ def test_each_failure_is_named_and_repaired(init: str) -> None:
     hsmctl(f"integration apply web --key imported {CA}")
     check_named("key file", "/etc/ssl/private/old.key")
     hsmctl("key disable imported", says="integration web on app1")
-    check_named("key attributes", "may not sign")
+    check_named("key attributes", "has no permission to sign")
     remove("web")
 
 
@@ -150,7 +155,7 @@ def test_a_server_that_fails_is_rolled_back(init: str) -> None:
         ):
             bare = files()
             ended = hsmctl(f"integration apply web --product nginx {SITE} {options}", [5], words)
-            assert "the earlier files are back" in ended.text, what
+            assert "the previous files were restored" in ended.text, what
             assert files() == bare, what
             assert succeeds("curl -sf 127.0.0.1"), what
     shell("service nginx stop")

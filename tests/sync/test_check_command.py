@@ -175,7 +175,7 @@ def test_outside_the_lab_keys_are_used_only_by_permission_and_on_demand() -> Non
 
     told = hsmctl(world, "sync", "check", "--deep", "--yes", context=onprem("db-kek-00[01]", "app-*"))
     assert ": 2 verified cryptographically, 3 compared by metadata\n" in told.out
-    assert "  3 not verified: deep_allow does not name it\n" in told.out
+    assert "  3 not verified: it is not listed in deep_allow\n" in told.out
     assert {label for _, label in world.tokens.used} == {b"db-kek-000", b"db-kek-001"}
 
 

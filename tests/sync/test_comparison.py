@@ -218,15 +218,15 @@ def test_answers_of_different_mechanisms_are_not_compared() -> None:
 
 
 def test_the_reasons_of_keys_that_agree_are_counted_most_first() -> None:
-    held = [key(label, proof=silence()) for label in "ab"] + [key("c", proof=silence("it may not be used"))]
+    held = [key(label, proof=silence()) for label in "ab"] + [key("c", proof=silence("it has no permitted uses"))]
     report = compare([reading("a", *held, key("d", proof=answer())), reading("b", *held)])
 
-    assert list(report.reasons.items()) == [("it can only unwrap", 2), ("it may not be used", 1)]
+    assert list(report.reasons.items()) == [("it can only unwrap", 2), ("it has no permitted uses", 1)]
     assert [row.reasons for row in report.rows] == [
         (),
         ("it can only unwrap",),
         ("it can only unwrap",),
-        ("it may not be used",),
+        ("it has no permitted uses",),
     ]
 
 

@@ -307,7 +307,7 @@ class TestNode(TokensContract):
     def test_an_hsm_certificate_of_another_ca_is_refused(self, world: NodeWorld) -> None:
         (world.folder / "else").mkdir()
         world.authority = Authority(world.folder / "else", "customer-ca")
-        with pytest.raises(Unreachable, match="did not prove its identity"), world.open("honest"):
+        with pytest.raises(Unreachable, match="could not verify the identity"), world.open("honest"):
             pass
 
         assert not Path(os.environ["PEER_LOGINS"]).exists()
@@ -315,10 +315,10 @@ class TestNode(TokensContract):
     @pytest.mark.parametrize(
         ("mode", "why"),
         [
-            ("another question", "another request"),
-            ("wordless", "another request"),
+            ("another question", "a different request"),
+            ("wordless", "a different request"),
             ("too large", "are allowed"),
-            ("replaced", "hsm-other answers in its place"),
+            ("replaced", "hsm-other responded instead"),
         ],
     )
     def test_another_hsm_gets_no_password(self, world: NodeWorld, mode: str, why: str) -> None:

@@ -56,7 +56,7 @@ def test_a_name_matches_the_object_with_the_needed_class(
     [
         ("tls", (), "type=private"),
         ("twin", (), "x-fingerprint=ddeeff"),
-        ("nobody", (), "hsmctl key list|this user sees no such key"),
+        ("nobody", (), "hsmctl key list|no such key is visible"),
         ("tls", (SECRET,), "name a secret-key|it is a private-key"),
     ],
 )
@@ -134,7 +134,7 @@ def test_attributes_that_cannot_be_set_are_refused(word: str) -> None:
 
 
 def test_attributes_of_a_missing_half_are_refused() -> None:
-    with pytest.raises(UsageError, match="no public half"):
+    with pytest.raises(UsageError, match="no public key"):
         attributes_for(KeyKind.AES, None, {"public.verify": True})
 
 
@@ -171,5 +171,5 @@ def test_copies_of_a_key_have_a_uri_that_names_neither() -> None:
     twins = [key(SECRET, b"dup", b"\1", b"\xaa\xbb\xcc") for _ in range(2)]
     (uri,) = {row.uri for row in key_rows(twins)}
     assert uri == "pkcs11:id=%01;object=dup;type=secret-key?x-fingerprint=shared-aabbcc"
-    with pytest.raises(Conflict, match="cannot tell"):
+    with pytest.raises(Conflict, match="is ambiguous"):
         choose(KeyName.parse(uri), twins[:1])

@@ -92,16 +92,16 @@ def test_ten_parallel_processes_try_a_wrong_pin_once(tmp_path: Path) -> None:
     (tried,) = (tmp_path / "attempts").read_text().split()
     said = run.stdout.splitlines()
     assert len(said) == 10
-    assert sum(f"by {tried}, so it is not tried again" in line for line in said) == 9
+    assert sum(f"by {tried}; hsmctl does not retry it" in line for line in said) == 9
 
 
 def test_the_error_names_time_hsm_and_next_step(tmp_path: Path) -> None:
     refuse(breaker(tmp_path))
     with pytest.raises(Denied) as caught, breaker(tmp_path).gate(TWO, LOGIN, 1.0):
         pass
-    why = "this PIN was refused at 2026-11-23 02:10:00 UTC by hsm-1, so it is not tried again"
+    why = "this PIN was rejected at 2026-11-23 02:10:00 UTC by hsm-1; hsmctl does not retry it, to avoid a lockout"
     assert str(caught.value) == f"user ops_cu: {why}"
-    assert caught.value.hint == "correct the PIN, or hsmctl login reset ops_cu"
+    assert caught.value.hint == "correct the PIN, or allow a retry with hsmctl login reset ops_cu"
 
 
 def test_only_the_refused_pin_of_this_user_is_blocked(tmp_path: Path) -> None:
@@ -161,7 +161,7 @@ def test_the_files_are_private_and_do_not_contain_the_pin(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize(
     ("content", "why"),
-    [('{"v": 2}', "its format is 2, this hsmctl reads up to 1"), ("{", "damaged"), ("[]", "damaged")],
+    [('{"v": 2}', "its format is 2; this version of hsmctl supports up to 1"), ("{", "damaged"), ("[]", "damaged")],
 )
 def test_an_unreadable_file_blocks_every_login(tmp_path: Path, content: str, why: str) -> None:
     (tmp_path / "breaker.json").write_text(content)
@@ -256,7 +256,7 @@ def test_a_refusal_on_a_full_disk_is_kept_until_it_is_reset(tmp_path: Path) -> N
     with full_disk():
         refuse(breaker(tmp_path))
     guard = breaker(tmp_path)
-    with pytest.raises(Denied, match="by hsm-1, so it is not tried again"), guard.gate(TWO, LOGIN, PATIENCE):
+    with pytest.raises(Denied, match="by hsm-1; hsmctl does not retry it"), guard.gate(TWO, LOGIN, PATIENCE):
         pass
     guard.reset(guard.refused()[1:])
     assert [each.user for each in guard.refused()] == ["another"]
@@ -266,7 +266,7 @@ def test_a_damaged_key_allows_no_login_before_the_refusals_are_reset(tmp_path: P
     refuse(breaker(tmp_path))
     (tmp_path / "breaker.key").write_bytes(b"cut")
     guard = breaker(tmp_path)
-    with pytest.raises(Conflict, match="cannot be recognized"), guard.gate(ONE, LOGIN, PATIENCE):
+    with pytest.raises(Conflict, match="failed before"), guard.gate(ONE, LOGIN, PATIENCE):
         pass
     guard.reset(guard.refused())
     with guard.gate(ONE, LOGIN, PATIENCE):

@@ -63,8 +63,8 @@ def refused_because(*keys: Key, user: str = "ops_check", module: str = "libsofth
 @pytest.mark.parametrize(
     ("refused_key", "why"),
     [
-        (key("other"), "deep_allow does not name it"),
-        (key("APP-1"), "deep_allow does not name it"),
+        (key("other"), "it is not listed in deep_allow"),
+        (key("APP-1"), "it is not listed in deep_allow"),
         (key(uses="sign trusted"), "it is trusted"),
         (key(uses="wrap"), "it can only wrap"),
         (key(uses="wrap unwrap token"), "it can only wrap and unwrap"),
@@ -168,12 +168,12 @@ def test_a_signature_that_alone_does_not_match_is_another_key() -> None:
 
 
 def test_signatures_without_any_match_are_unproven() -> None:
-    no_half = "it has no public half that any replica shows"
+    no_half = "it has no public key on any HSM or token"
     assert [keys[0].proof for keys in settled([signed(b"P")], [signed(b"P")])] == [
         Proof(ProofKind.NONE, reason=no_half)
     ] * 2
     unfit = settled([signed(b"P"), public(b"Q")])[0][0].proof
-    assert unfit == Proof(ProofKind.NONE, reason="its signature fits no public half that any replica shows")
+    assert unfit == Proof(ProofKind.NONE, reason="its signature matches no public key on any HSM or token")
     assert settled([signed(b"P", "", b""), public(b"P", "", b"")])[0][0].proof == Proof(ProofKind.NONE, reason=no_half)
 
 

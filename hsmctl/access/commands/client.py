@@ -204,7 +204,9 @@ def _pair(certificate: str | None, key: str | None) -> CertificatePaths | None:
     if certificate and key:
         return CertificatePaths(certificate, key)
     if certificate or key:
-        raise UsageError("--client-cert and --client-key", "one needs the other", "give both, as paths on the host")
+        raise UsageError(
+            "--client-cert and --client-key", "they must be given together", "give both, as paths on the host"
+        )
     return None
 
 
@@ -259,11 +261,13 @@ def _check_lines(found: ClientCheck, page: Page) -> Iterator[str]:
         yield from table(columns, shown, wide=page.wide, width=page.width)
     yield from dict.fromkeys(f"fix: {row.fix}" for row in shown if row.fix)
     yield from dict.fromkeys(
-        f"fix all: hsmctl client fix {shell_word(row.host)}" for row in shown if row.fix in _covered_by_fix(row.host)
+        f"to fix all of these: hsmctl client fix {shell_word(row.host)}"
+        for row in shown
+        if row.fix in _covered_by_fix(row.host)
     )
     tried = {row.host for row in found.findings if row.what in ("connection", "reached")}
     if untried := dict.fromkeys(row.host for row in found.findings if row.host not in tried):
-        yield f"No connection was tried on {', '.join(untried)}: it needs cloudhsm-cli and an initialized, ACTIVE HSM"
+        yield f"Skipped the connection test on {', '.join(untried)} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
     if found.sync_check:
         yield found.sync_check
 

@@ -155,6 +155,7 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
     """Whether only registered clients can reach the HSMs, according to the network's configuration."""
     base = Precondition(
         what="only registered clients can reach the HSMs",
+        problem="hosts other than the registered clients may reach the HSMs",
         holds=False,
         grade=Grade.INFERRED,
         fix="hsmctl net exposure lists the sources; register them as clients, or add --allow-sources REASON",
@@ -183,7 +184,7 @@ def _document(state: MtlsState) -> MtlsStatus:
 
 def _lines(found: MtlsStatus, page: Page) -> Iterator[str]:
     if not found.anchors:
-        yield "no trust anchor is registered"
+        yield "No trust anchor is registered. To set up mTLS: hsmctl mtls register FILE"
     anchors: tuple[Column[AnchorRow], ...] = (
         Column(title="", cell=lambda row: (Mark.REPORTED if row.coverage == FULL else Mark.BAD).glyph),
         Column(title="ANCHOR", cell=lambda row: row.reference),
@@ -193,12 +194,12 @@ def _lines(found: MtlsStatus, page: Page) -> Iterator[str]:
     hosts: tuple[Column[ShowsRow], ...] = (
         Column(title="", cell=lambda row: (Mark.INFERRED if row.shows else Mark.UNPROVEN).glyph),
         Column(title="CLIENT", cell=lambda row: row.host),
-        Column(title="PRESENTS CERTIFICATE", cell=lambda row: "yes" if row.shows else f"no: {row.why}"),
+        Column(title="PRESENTS CERTIFICATE", cell=lambda row: "yes" if row.shows else row.why or "no"),
     )
     if found.anchors:
         yield from table(anchors, found.anchors, wide=page.wide, width=page.width)
     yield from table(hosts, found.hosts, wide=page.wide, width=page.width)
-    yield f"reported by {found.host}, connected to {connected_hsms(found.connected, found.active)}"
+    yield f"Read from {found.host}, which is connected to {connected_hsms(found.connected, found.active)}"
 
 
 STATUS: View[MtlsStatus] = View(

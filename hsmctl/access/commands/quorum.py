@@ -179,8 +179,10 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
     connection = session.connection
     found = connection.use(Quorums).state(connection.account.only(cluster), client)
     if found.tokens is None:
-        why = f"{found.host} was refused the list; some releases show it only to a logged-in user"
-        raise Denied("the open tokens are unknown", why, "on that host: cloudhsm-cli, login, quorum token-sign list")
+        why = f"{found.host} could not list them; some SDK versions require a login"
+        raise Denied(
+            "cannot list the open quorum tokens", why, "on that host: cloudhsm-cli, login, quorum token-sign list"
+        )
     return session.show(TOKENS, tuple(map(_token, found.tokens)), region=connection.aws.plane.region)
 
 
@@ -250,12 +252,14 @@ def _signed(bundle: ApprovalBundle) -> SignedBundle:
 
 def _status_lines(found: QuorumStatus, page: Page) -> Iterator[str]:
     values = ", ".join(
-        f"{name} {'differs' if value is None else value or 'off'}" for name, value in found.values.items()
+        f"{name} = {'differs between HSMs' if value is None else value or 'off'}"
+        for name, value in found.values.items()
     )
-    yield f"approvals needed: {values}"
+    off = bool(found.values) and all(value == 0 for value in found.values.values())
+    yield "No quorum is set: one admin can make any change" if off else f"Quorum values: {values}"
     enough = Mark.REPORTED if found.approvers >= found.needed else Mark.BAD
-    needed = f"; {found.needed} needed (one spare)" if found.needed else ""
-    yield f"{enough.glyph} {found.approvers} of {len(found.admins)} admins can approve{needed}"
+    needed = f"; {found.needed} needed (quorum plus one spare)" if found.needed else ""
+    yield f"{enough.glyph} Admins registered as approvers: {found.approvers} of {len(found.admins)}{needed}"
     columns: tuple[Column[ApproverRow], ...] = (
         Column(title="", cell=lambda row: (Mark.REPORTED if row.approves else Mark.UNPROVEN).glyph),
         Column(title="ADMIN", cell=lambda row: row.name),
@@ -263,11 +267,11 @@ def _status_lines(found: QuorumStatus, page: Page) -> Iterator[str]:
     )
     yield from table(columns, found.admins, wide=page.wide, width=page.width)
     if found.tokens:
-        yield "open tokens"
+        yield "Open quorum tokens"
         yield from table(_TOKENS, found.tokens, wide=page.wide, width=page.width)
     if not found.tokens_known:
-        yield f"open tokens: unknown, {found.host} was refused the list"
-    yield f"reported by {found.host}, connected to {found.connected} of {found.active} ACTIVE HSMs"
+        yield f"Could not list open quorum tokens on {found.host} (some SDK versions require a login)"
+    yield f"Read from {found.host}, which is connected to {found.connected} of {found.active} ACTIVE HSMs"
 
 
 _TOKENS: tuple[Column[QuorumTokenRow], ...] = (
@@ -303,7 +307,7 @@ TOKENS = list_view(
     QuorumTokenRow,
     _TOKENS,
     lambda row: f"{row.user}/{row.service}",
-    nothing="no open tokens; a command that needs approval creates its own: --bundle FILE",
+    nothing="no open quorum tokens; to request approval, add --bundle FILE to the command that needs it",
 )
 SIGN: View[SignedBundle] = View(
     schema="quorum.sign@1",

@@ -11,6 +11,7 @@ from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import shell_word
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
@@ -20,7 +21,7 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import HsmUser, Role
+from hsmctl.host.rules.user import HsmUser, Role, Trouble
 from hsmctl.sync.commands.last_check import exchange_findings
 from hsmctl.sync.rules.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.cluster_verdict import judge
@@ -230,7 +231,7 @@ def _warnings(found: Users) -> tuple[str, ...]:
     if found.connected >= found.active:
         return ()
     return (
-        f"{found.host} is connected to {found.connected} of {found.active} ACTIVE HSMs; the answer covers only those",
+        f"{found.host} is connected to {found.connected} of {found.active} ACTIVE HSMs; the others were not checked",
     )
 
 
@@ -243,13 +244,16 @@ def _lines(found: UserList, page: Page) -> Iterator[str]:
         Column(title="MFA", cell=lambda row: row.mfa or ""),
         Column(title="QUORUM", cell=lambda row: row.quorum or ""),
         Column(title="COVERAGE", cell=lambda row: row.coverage),
-        Column(title="PROBLEM", cell=lambda row: "; ".join(row.troubles)),
+        Column(title="PROBLEM", cell=lambda row: "; ".join(Trouble(each).words for each in row.troubles)),
     )
     yield from table(columns, found.users, wide=page.wide, width=page.width)
-    yield f"reported by {found.host}, connected to {connected_hsms(found.connected, found.active)}"
-    yield "not asked: keys, quorum values and trust anchors"
+    yield f"Read from {found.host}, which is connected to {connected_hsms(found.connected, found.active)}"
+    yield "Skipped keys, quorum values and trust anchors"
     if found.sync_check:
         yield found.sync_check
+    for row in found.users:
+        if row.troubles and (trouble := Trouble(row.troubles[0])) is not Trouble.UNKNOWN:
+            yield f"fix: hsmctl {trouble.repair} {shell_word(row.name)}"
 
 
 LIST: View[UserList] = View(

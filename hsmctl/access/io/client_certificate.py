@@ -59,7 +59,7 @@ class ClientCertificates:
         """
         found = _loaded(certificate, "client certificate")
         if not any(_issued(found, anchor) for anchor in anchors):
-            raise Conflict("client certificate", "no registered trust anchor issued it", "hsmctl mtls status")
+            raise Conflict("client certificate", "it was not issued by a registered trust anchor", "hsmctl mtls status")
         if found.not_valid_after_utc < until:
             raise Conflict(
                 "client certificate", f"it expires {found.not_valid_after_utc:%Y-%m-%d}", "issue a new certificate"

@@ -69,7 +69,7 @@ def password_storage(word: str) -> PasswordStorage:
         return PasswordKeyring(service, user)
     raise UsageError(
         f"cannot save a password in {word}",
-        "it is neither a file, a keyring, a secret nor a parameter",
+        "it is not a file, keyring entry, Secrets Manager secret or SSM parameter",
         "file:/media/a/admin, keyring:SERVICE/USER, secretsmanager:NAME or ssm:NAME",
     )
 
@@ -151,7 +151,9 @@ class PasswordKeyring:
     def check_free(self) -> None:
         """Refuse an entry that exists."""
         if self.read() is not None:
-            raise Conflict(self.says, "it exists and is not overwritten", "choose another entry")
+            raise Conflict(
+                self.says, "it already exists, and hsmctl does not overwrite passwords", "choose another entry"
+            )
 
     def put(self, secret: Secret) -> None:
         """Store the secret.
@@ -197,4 +199,4 @@ class PasswordKeyring:
 
 
 def _nobody() -> Secret:
-    raise UsageError("cannot read the saved password", "it cannot be asked for at a prompt")
+    raise UsageError("cannot read the saved password", "it cannot be entered at a prompt")

@@ -374,7 +374,7 @@ def init(session: Session) -> int:
         raise Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
     with explained(where, "written"):
         write_private(where, EXAMPLE.encode())
-    session.out.say("created; remove the # in front of the lines that you need")
+    session.out.say("created; uncomment the lines that you need, then run hsmctl config check")
     return session.show_local(INIT, str(where))
 
 

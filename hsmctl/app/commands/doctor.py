@@ -102,7 +102,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
         write_output(out, _REPORT, _report(session, local, chosen, tested))
         session.out.say(f"Wrote {out}: {counted(len(findings), 'result')} without names, ids or secrets")
     bad = any(finding.level is FindingLevel.BAD for finding in findings)
-    warnings = ("the lab was tested, which proves nothing about AWS",) if chosen and session.names_lab else ()
+    warnings = ("this tested the lab, which proves nothing about AWS",) if chosen and session.names_lab else ()
     return session.show_local(VIEW, findings, code=ExitCode.NO if bad else ExitCode.OK, warnings=warnings)
 
 
@@ -215,7 +215,9 @@ def _installed(name: str) -> bool:
 def _configuration(path: Path) -> CheckResult:
     if not path.exists():
         step = "hsmctl config init"
-        return CheckResult(level=FindingLevel.OK, what="configuration", says=f"none at {path}", next_step=step)
+        return CheckResult(
+            level=FindingLevel.OK, what="configuration", says=f"not created yet ({path})", next_step=step
+        )
     if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         # The file can name commands that hsmctl runs.
         says, step = f"other users can write {path}", f"chmod go-w {shell_word(path)}"
@@ -280,7 +282,10 @@ def _context(session: Session) -> CheckResult:
     if not context.name:
         step = "--context NAME or --lab"
         return CheckResult(
-            level=FindingLevel.OK, what="context", says="none chosen; AWS credentials not checked", next_step=step
+            level=FindingLevel.OK,
+            what="context",
+            says="no context selected; AWS credentials not checked",
+            next_step=step,
         )
     caller = session.connection.aws.identity(context.account_id).caller()
     return CheckResult(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")

@@ -128,7 +128,7 @@ UNLOCKED: View[TeamLock] = View(
     schema="team.unlock@1",
     document=TeamLock,
     lines=lambda lock, _: [
-        f"{lock.target}: the lock of {lock.owner} on {lock.machine} is broken",
+        f"{lock.target}: broke the lock of {lock.owner} on {lock.machine}",
         "resume or abandon its operation: hsmctl operation list",
     ],
     names=lambda lock: [lock.target],
@@ -137,8 +137,9 @@ OFFLINE: View[OfflinePermit] = View(
     schema="team.offline@1",
     document=OfflinePermit,
     lines=lambda permit, _: [
-        f"{Mark.ATTENTION.glyph} until {instant(permit.offline_until)} this machine makes changes although S3 fails",
-        "  locks and new holds of other machines are not seen then; to end it: hsmctl team online",
+        f"{Mark.ATTENTION.glyph} Until {instant(permit.offline_until)}, this machine can make changes without "
+        "shared locks",
+        "  Locks and new holds of other machines are not checked meanwhile. To end this: hsmctl team online",
     ],
     names=lambda _: [],
 )

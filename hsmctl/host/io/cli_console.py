@@ -120,7 +120,7 @@ class CliConsole:
             Conflict: the cluster is activated already.
         """
         if all(user.role != UNACTIVATED for user in self.users()):
-            raise Conflict(f"{self._cluster_id} is activated already", "its admin has a password", "hsmctl user list")
+            raise Conflict(f"{self._cluster_id} is already activated", "its admin has a password", "hsmctl user list")
         with self._conversation() as conversation:
             conversation.ask("cluster activate", {PASSWORD: password})
 
@@ -146,7 +146,7 @@ class CliConsole:
                 # A login succeeds if the first HSM accepts it. Another has refused it, and would lock the user.
                 replica = Replica(name=self.host, cluster_id=self._cluster_id)
                 with self._gate(replica, login, self._clock.monotonic() + SECONDS):
-                    why = "an HSM did not accept the login; it may have another password"
+                    why = "an HSM rejected the login; the password may differ between HSMs"
                     raise PinRefused(f"user {login.user}", why, f"hsmctl user change-password {login.user}") from error
 
     def join(self, session: CliSession, login: Login, role: Role) -> None:

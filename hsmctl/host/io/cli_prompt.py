@@ -70,7 +70,7 @@ class CliDialog:
         while question := _question(printed):
             asked += 1
             if asked > _MOST_QUESTIONS:
-                raise Unreachable(what, f"it repeats its question: {question}", "hsmctl client check")
+                raise Unreachable(what, f"it repeated the prompt: {question}", "hsmctl client check")
             printed = self._reply(what, question, replies or {}, deadline)
         return answer(what, printed.removesuffix(_last_line(printed)) if _prompted(printed) else printed)
 
@@ -103,7 +103,7 @@ class CliDialog:
         while part := self._terminal.receive(deadline):
             printed += part
             if len(printed) > _MOST_BYTES:
-                why = f"it printed more than {_MOST_BYTES // 1024**2} MB without an answer"
+                why = f"it printed more than {_MOST_BYTES // 1024**2} MB without a result"
                 raise Unreachable(what, why, "run the command on that host by hand")
             end = _end(printed)
             if _prompted(end) or _question(_last_line(end)) or LOG_START.search(end):
@@ -124,7 +124,9 @@ class CliDialog:
                 "cloudhsm-cli did not start", printable(" ".join(text.split())[-300:]), "hsmctl client check"
             )
         raise Unreachable(
-            what, "the connection ended before the answer", "the command may have been run: check before you repeat it"
+            what,
+            "the connection closed before the result arrived",
+            "the command may have run; check before you repeat it",
         )
 
     def _deadline(self) -> float:

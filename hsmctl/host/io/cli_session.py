@@ -59,7 +59,7 @@ class CliSession:
             self._conversation.ask("key list --max-items 1")
         except HsmctlError as error:
             if "must be logged in" in error.why:
-                raise Denied("login", "at least one HSM has another password", "hsmctl user list") from error
+                raise Denied("login", "the password differs on at least one HSM", "hsmctl user list") from error
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Create the user on every connected HSM that lacks it."""

@@ -67,7 +67,7 @@ class HostConnections:
         """
         host = self.connect(name, deadline)
         if isinstance(host, LocalHost):
-            raise UsageError(f"ssh:{name}", "it is this machine", "module:PATH asks a module of this machine")
+            raise UsageError(f"ssh:{name}", "it is this machine", "use module:PATH for a module on this machine")
         return host
 
 
@@ -82,7 +82,7 @@ class LocalHost:
         try:
             run = run_limited(command, _left(deadline), stdin, process_group=0)
         except subprocess.TimeoutExpired as error:
-            raise Unreachable(f"no answer from {command[0]}", "the time limit was reached", "try again") from error
+            raise Unreachable(f"no answer from {command[0]}", "timed out", "try again") from error
         except OSError as error:
             return CommandResult(127, b"", f"{command[0]}: {error.strerror}".encode())  # as a shell says it
         return CommandResult(run.returncode, run.stdout, run.stderr)
@@ -92,11 +92,7 @@ class LocalHost:
         try:
             return LocalStream(socket.create_connection((address, port), timeout=_left(deadline)))
         except OSError as error:
-            return (
-                closed(error.strerror)
-                if error.strerror
-                else ConnectionFailure(ProbeAnswer.TIMED_OUT, "no answer in time")
-            )
+            return closed(error.strerror) if error.strerror else ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> LocalTerminal:  # noqa: ARG002 - as over SSH
         """Start a program in a terminal.

@@ -201,7 +201,7 @@ def _moment(lines: Sequence[Sequence[str]]) -> datetime:
 
 
 def _refused(host: str, what: str, said: str) -> HsmctlError:
-    reason = " ".join(said.split())[:300] or "it failed without a message"
+    reason = " ".join(said.split())[:300] or "it failed without an error message"
     if "ermission denied" in said:
         return Denied(f"{host}: {what}", reason, ALLOW_SUDO)
     if said.startswith("sudo:"):

@@ -162,7 +162,7 @@ class ExecHost:
         if "terminal" in self._programs:
             shell.close()
             why = "a terminal echoes passwords, and may be recorded"
-            raise UsageError(f"exec of client {self.name} gives a terminal", why, "use -i without -t")
+            raise UsageError(f"the exec command of client {self.name} allocates a terminal", why, "use -i without -t")
         return shell
 
     def _until(self, shell: ExecProcess, end: str, program: str, deadline: float) -> bytes:
@@ -172,9 +172,9 @@ class ExecHost:
             searched = max(0, len(printed) - len(end))
             if len(printed) > LARGEST_OUTPUT or not (part := shell.receive(deadline)):
                 shell.close()
-                why = shell.complaint() or "it ended or printed too much without an answer"
-                why = "the time limit was reached" if time.monotonic() >= deadline else why
-                fix = f"check that exec of client {self.name} gives a shell that reads standard input (-i)"
+                why = shell.complaint() or "it exited or printed too much without a result"
+                why = "timed out" if time.monotonic() >= deadline else why
+                fix = f"check that the exec command of client {self.name} starts a shell that reads standard input (-i)"
                 raise Unreachable(f"no answer from {program} on {self.name}", why, fix)
             printed += part
         shell.unread(bytes(printed[place + len(end) :]))

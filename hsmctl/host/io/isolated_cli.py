@@ -83,7 +83,7 @@ class IsolatedCli:
             if sudo or not entry.sudo:
                 fix = "choose another host with --client" if sudo else ALLOW_SUDO
                 why = said.partition(f"{one_hsm.NO_NAMESPACES}: ")[2]
-                raise Denied(f"{entry.name} does not allow namespaces", why, fix) from error
+                raise Denied(f"{entry.name} does not allow Linux namespaces", why, fix) from error
         self._sudo = ("sudo", "-n", "--")
         return self._start(address, deadline, stack)
 

@@ -177,7 +177,7 @@ class SshConfig:
         except FileNotFoundError:
             return None
         except subprocess.TimeoutExpired as error:
-            raise Unreachable(f"no SSH settings for {address.host}", "ssh -G did not answer in time", HINT) from error
+            raise Unreachable(f"no SSH settings for {address.host}", "ssh -G timed out", HINT) from error
         if run.returncode:
             raise UsageError(f"no SSH settings for {address.host}", run.stderr.strip().rpartition("\n")[2], HINT)
         return _gathered(run.stdout)

@@ -53,7 +53,7 @@ class SshHost:
         try:
             way = self._connection.transport.open_tcp(address, port, deadline)
         except paramiko.SSHException as error:
-            raise Unreachable(f"the connection to {self.name} is lost", str(error), "try again") from error
+            raise Unreachable(f"lost the connection to {self.name}", str(error), "try again") from error
         return way if isinstance(way, ConnectionFailure) else SshStream(way)
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> SshTerminal:
@@ -88,9 +88,7 @@ class SshHost:
 
     def _unanswered(self, command: Sequence[str], why: str, deadline: float) -> Unreachable:
         late = time.monotonic() >= deadline
-        return Unreachable(
-            f"no answer from {command[0]} on {self.name}", "the time limit was reached" if late else why, "try again"
-        )
+        return Unreachable(f"no answer from {command[0]} on {self.name}", "timed out" if late else why, "try again")
 
 
 class SshStream:

@@ -100,7 +100,7 @@ def command_lines(settings: SshSettings, shown: HostKey | None, deadline: float)
     try:
         run = run_limited(command, _left(deadline))
     except subprocess.TimeoutExpired as error:
-        raise Unreachable(what, "it did not end in time", shlex.join(command)) from error
+        raise Unreachable(what, "it timed out", shlex.join(command)) from error
     except OSError as error:
         raise UsageError(what, f"{command[0]}: {error.strerror}", f"ssh -G {shell_word(settings.alias)}") from error
     if run.returncode:
@@ -240,7 +240,7 @@ def _unknown(settings: SshSettings, known: Sequence[KnownHost], *, certified: bo
     if types := ", ".join(line.key.key_type for line in known if not line.marker and line.exact):
         return f"and only its {types} key is known"
     if not settings.known_hosts and not settings.known_hosts_command:
-        return "and this SSH configuration keeps no host keys"
+        return "and this SSH configuration has no known_hosts file"
     return "and no key of this host is known"
 
 

@@ -119,16 +119,17 @@ def _accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey
     try:
         wanted = transport.auth_publickey(settings.user, key)
     except paramiko.BadAuthenticationType as error:
-        why = f"it accepts {', '.join(error.allowed_types) or 'no login'}, but hsmctl logs in only with keys"
+        why = (
+            f"it accepts {', '.join(error.allowed_types) or 'no login'}, but hsmctl supports only public key "
+            "authentication"
+        )
         raise Denied(f"{settings.alias} refused {settings.user}", why, f"ssh {shell_word(settings.alias)}") from error
     except paramiko.AuthenticationException as error:
         if time.monotonic() >= deadline:
-            raise Unreachable(
-                f"no answer from {settings.alias}", "the time limit for the login was reached", "try again"
-            ) from error
+            raise Unreachable(f"no answer from {settings.alias}", "the login timed out", "try again") from error
         return False
     if wanted:
-        why = f"besides the key it requires {', '.join(wanted)}"
+        why = f"it requires {', '.join(wanted)} in addition to the key"
         raise Denied(f"{settings.alias} refused {settings.user}", why, "use a user who can log in with a key only")
     return True
 

@@ -62,7 +62,7 @@ class SshTransport(paramiko.Transport):
         self._algorithms = tuple(_best_first(super().preferred_keys, known))
         self.start_client(timeout=_left(deadline))
         if not self.initial_kex_done:  # start_client returns without an error at its time-out
-            raise paramiko.SSHException("no SSH handshake in time")
+            raise paramiko.SSHException("the SSH handshake timed out")
         key = self.get_remote_server_key()
         sent = key.public_blob.key_blob if key.public_blob else b""
         blob = plain_key(sent) or key.asbytes()
@@ -90,14 +90,14 @@ class SshTransport(paramiko.Transport):
                 raise paramiko.SSHException("the SSH connection ended") from error
             if time.monotonic() < deadline:
                 return ConnectionFailure(ProbeAnswer.FAILED, str(error))
-            return ConnectionFailure(ProbeAnswer.TIMED_OUT, "no answer in time")
+            return ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
 
     def get_exception(self) -> Exception | None:
         """The error that ended the connection, always as SSHException; a faulty server can cause other types."""
         error = super().get_exception()
         if error is None or isinstance(error, paramiko.SSHException):
             return error
-        return paramiko.SSHException(str(error) or "the server ended the connection")
+        return paramiko.SSHException(str(error) or "the server closed the connection")
 
     def _next_channel(self) -> int:
         """Remember the number of the channel that this thread opens. Overrides paramiko's method."""

@@ -139,6 +139,6 @@ def timed_out() -> Unreachable:
     """The error of a terminal without output."""
     return Unreachable(
         "no answer from cloudhsm-cli",
-        "the time limit was reached",
+        "timed out",
         "check the HSMs with hsmctl net probe, then try again",
     )

@@ -42,7 +42,7 @@ SDK_LOG_MESSAGES = (
     KnownMessage(
         "does not meet the availability requirements",
         Conflict,
-        "the key availability check: the client found the key on fewer than two HSMs",
+        "the key availability check failed: the key was found on fewer than two HSMs",
         "run hsmctl sync check; token keys need two HSMs, and three so that one can fail",
         "manage-key-sync",
         MessageSource.LOG,
@@ -118,13 +118,13 @@ _CLI_MESSAGES = (
         "Too few quorum approvals",
         Denied,
         "the token has too few signatures",
-        "let more approvers sign the same file: hsmctl quorum sign FILE",
+        "have more approvers sign the same file: hsmctl quorum sign FILE",
         "measured",
     ),
     KnownMessage(
         "Invalid username-signature pair",
         Denied,
-        "a signature is not by that user's registered key, or the token was used already",
+        "a signature does not match that user's registered key, or the token was already used",
         "request a new token and sign it with the registered keys: hsmctl quorum status",
         "measured",
     ),
@@ -132,21 +132,21 @@ _CLI_MESSAGES = (
         "No token signatures provided",
         Denied,
         "nobody has signed the token",
-        "let the approvers sign first: hsmctl quorum sign FILE",
+        "have the approvers sign first: hsmctl quorum sign FILE",
         "measured",
     ),
     KnownMessage(
         "key quorum values must be set to a value greater than 1",
         UsageError,
         "a key needs two or more approvals for both management and use, or none at all",
-        "set both values to 2 to 8, or leave both out",
+        "set both values to 2 to 8, or omit both",
         "measured",
     ),
     KnownMessage(
         "cannot be set to the value true by the user",
         UsageError,
         "the HSM sets this attribute itself for this kind of key",
-        "leave the attribute out",
+        "omit the attribute",
         "measured",
     ),
     KnownMessage(
@@ -173,7 +173,7 @@ _CLI_MESSAGES = (
     KnownMessage(
         "Signature verification failed",
         DeviceError,
-        "the signature does not belong to this data and key",
+        "the signature does not match this data and key",
         "compare key, data, hash function and signature encoding (ECDSA is raw r and s)",
         "cloudhsm_cli-crypto-verify",
     ),
@@ -215,21 +215,21 @@ _CLI_MESSAGES = (
     KnownMessage(
         "must be available on at least 2 HSMs",
         Conflict,
-        "the key availability check: the client found the key on fewer than two HSMs (it says so after about 87 s)",
+        "the key availability check failed: the key was found on fewer than two HSMs (reported after about 87 s)",
         "add an HSM, wait until the key is copied, or configure the client with --disable-key-availability-check",
         "manage-key-sync",
     ),
     KnownMessage(
         "Trust anchor already exists",
         Conflict,
-        "every HSM has this trust anchor already",
+        "every HSM already has this trust anchor",
         "hsmctl mtls status",
         "cloudhsm_cli-cluster-mtls-register-trust-anchor",
     ),
     KnownMessage(
         ALREADY_IN_HSM,
         Conflict,
-        "some HSMs had the anchor already; the others have it now",
+        "some HSMs already had the trust anchor; it is now on the others too",
         "check the coverage: hsmctl mtls status",
         "measured",
     ),
@@ -264,7 +264,7 @@ _CLI_MESSAGES = (
     KnownMessage(
         "Failed to initialize hsm1 context",
         Unreachable,
-        "no HSM answers this client: its addresses are old, or a security group or route blocks it",
+        "the client cannot reach any HSM: its addresses are outdated, or a security group or route blocks it",
         "hsmctl client check, then hsmctl net probe",
         "measured",
     ),
@@ -343,4 +343,4 @@ def as_error(what: str, text: str) -> HsmctlError:
     if found := known(text):
         return found[0].error(what, f"{said}: {found[0].means}", found[0].next)
     kind = next((error for part, error in _ERRORS.items() if part in text), DeviceError)
-    return kind(what, said or "it failed without a message", _LOG)
+    return kind(what, said or "it failed without an error message", _LOG)

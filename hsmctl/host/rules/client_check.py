@@ -25,7 +25,7 @@ def judge_release(version: str, hsm_type: str) -> tuple[FindingLevel, str]:
     """Judge the version of a component for clusters with this HSM type."""
     numbers = tuple(map(int, re.findall(r"\d{1,9}", version)[:3]))
     if len(numbers) < 2:
-        return FindingLevel.WARN, f"{version} is no known version"
+        return FindingLevel.WARN, f"{version} is not a known version"
     if numbers[0] < 5:
         return FindingLevel.BAD, f"{version}: Client SDK 3 is no longer supported"
     if hsm_type.startswith("hsm2") and numbers[:2] < _FIRST_FOR_HSM2:
@@ -154,7 +154,7 @@ def _component(state: ClientState, component: Component, expected: ExpectedClien
         yield "version", *judge_release(component.version, expected.hsm_type), "update the CloudHSM client on that host"
     configure = f"hsmctl client configure {shell_word(state.host)}"
     if not component.own_tool:
-        configure = f"no configure tool writes {component.path}: correct it by hand"
+        configure = f"no configure tool manages {component.path}; edit it by hand"
     entry = component.configuration.of(expected.cluster_id) if component.configuration else None
     if component.configuration is None or entry is None:
         what = "cluster" if component.configuration else "configuration"
@@ -168,7 +168,7 @@ def _component(state: ClientState, component: Component, expected: ExpectedClien
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
     yield _file_mode(component)
     if missing := [path for path in (entry.client_certificate, entry.client_key) if path in state.missing]:
-        fix = f"put the files there, or name others: {configure} --client-cert PATH --client-key PATH"
+        fix = f"put the files there, or set other paths: {configure} --client-cert PATH --client-key PATH"
         says = f"no such file: {', '.join(missing)}"
         yield "client certificate", FindingLevel.BAD, says, fix if component.own_tool else configure
 
@@ -187,14 +187,14 @@ def _clock(skew: timedelta) -> _Result:
 
 
 def _availability_check(entry: ConfiguredCluster) -> _Result:
-    says = "on" if entry.availability_check else "off: new keys may be on one HSM only"
-    fix = "enable it if it is not off on purpose"
+    says = "on" if entry.availability_check else "disabled, so a new key may exist on only one HSM"
+    fix = "enable it, unless it was disabled on purpose"
     return "availability check", _warn_unless(entry.availability_check), says, fix
 
 
 def _file_mode(component: Component) -> _Result:
     level = FindingLevel.BAD if component.mode & 0o022 else FindingLevel.OK
-    return "mode", level, f"{component.mode:04o}", f"other users can change it: chmod go-w {shell_word(component.path)}"
+    return "mode", level, f"{component.mode:04o}", f"writable by other users: chmod go-w {shell_word(component.path)}"
 
 
 def _addresses(entry: ConfiguredCluster, addresses: Sequence[str]) -> tuple[FindingLevel, str]:
@@ -204,7 +204,7 @@ def _addresses(entry: ConfiguredCluster, addresses: Sequence[str]) -> tuple[Find
         return FindingLevel.BAD, "never configured"
     gone, lacking = sorted(have - want), sorted(want - have)
     if not have & want:
-        return FindingLevel.BAD, f"no configured address is an HSM of the cluster: {', '.join(gone)}"
+        return FindingLevel.BAD, f"none of the configured addresses is an HSM of the cluster: {', '.join(gone)}"
     if gone or lacking:
         said = [
             f"not in the cluster: {', '.join(gone)}" if gone else "",

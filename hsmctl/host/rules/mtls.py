@@ -76,7 +76,7 @@ def too_few_hosts(state: MtlsState) -> str:
 def admin_problem(users: Sequence[HsmUser]) -> str:
     """Why the user `admin` cannot act; empty if it can."""
     found = next((user for user in users if user.name == ADMIN_NAME), None)
-    return "there is no such user" if found is None else "; ".join(found.troubles)
+    return "there is no such user" if found is None else found.problems
 
 
 def date_or_unknown(moment: datetime | None) -> str:

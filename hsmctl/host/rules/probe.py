@@ -100,7 +100,7 @@ class ProbeTarget:
             UsageError: the address is not an IP address, or the port is not an HSM port.
         """
         if not _is_address(self.address):
-            raise UsageError(self.hsm_id, f"{self.address!r} is no IP address", "hsmctl hsm list")
+            raise UsageError(self.hsm_id, f"{self.address!r} is not an IP address", "hsmctl hsm list")
         if self.port not in PORTS:
             raise UsageError(
                 f"port {self.port}",

@@ -157,7 +157,7 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise UsageError(
             name,
-            f"it is not a file that --bundle wrote: {reading_fault(error)}",
+            f"it is not an approval bundle: {reading_fault(error)}",
             "ask the requester for the file again",
         ) from error
     if version > BUNDLE_VERSION:
@@ -212,7 +212,7 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
         Conflict: too few would remain, or the quorum value is unknown.
     """
     if disputed(values) and without in approvers(users):
-        why = f"the HSMs disagree about the number of approvals for {', '.join(disputed(values))}"
+        why = f"the quorum value for {', '.join(disputed(values))} differs between HSMs"
         raise Conflict("this change removes an approver", why, "hsmctl quorum set SERVICE NUMBER")
     needed = largest(values)
     if not needed:

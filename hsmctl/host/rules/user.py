@@ -67,6 +67,11 @@ class HsmUser:
         return tuple(trouble for trouble in Trouble if _TROUBLED[trouble](self))
 
     @property
+    def problems(self) -> str:
+        """Its troubles in words; empty if it has none."""
+        return "; ".join(trouble.words for trouble in self.troubles)
+
+    @property
     def approves(self) -> bool:
         """Whether the user can approve: an admin whose registration is on every connected HSM."""
         return self.role == Role.ADMIN and self.quorum == ENABLED and self.coverage == FULL
@@ -84,11 +89,23 @@ class Trouble(StrEnum):
     UNKNOWN = "not told"
 
     @property
+    def words(self) -> str:
+        """What people read."""
+        return _WORDS.get(self, self.value)
+
+    @property
     def repair(self) -> str:
         """The command that repairs it, without the user's name. Approvers must register themselves."""
         return {"QUORUM": "quorum register", "UNKNOWN": "user list"}.get(self.name, "user repair")
 
 
+_WORDS: Mapping[Trouble, str] = {
+    Trouble.ROLE: "role differs between HSMs",
+    Trouble.COVERAGE: "missing on at least one HSM",
+    Trouble.LOCKED_SOMEWHERE: "locked on at least one HSM",
+    Trouble.MFA: "MFA differs between HSMs",
+    Trouble.UNKNOWN: "state not reported",
+}
 _TROUBLED: Mapping[Trouble, Callable[[HsmUser], bool]] = {
     Trouble.ROLE: lambda user: user.role == INCONSISTENT,
     Trouble.COVERAGE: lambda user: user.coverage not in (FULL, UNKNOWN),
@@ -162,7 +179,9 @@ def check_may_touch(name: str, *, key_store: str | None, fix: str = "hsmctl kms 
         raise Denied(f"user {name}", "it belongs to the CloudHSM service", "do not change it")
     if name == KMS_USER and key_store is not None:
         why = (
-            f"KMS uses it for the key store {key_store}" if key_store else "KMS may use it: its key stores are unknown"
+            f"KMS uses it for the key store {key_store}"
+            if key_store
+            else "KMS may be using it (could not list the key stores)"
         )
         raise Denied(f"user {name}", why, fix)
 
@@ -180,7 +199,7 @@ def check_may_log_in(user: HsmUser, role: Role) -> None:
             f"user {user.name}", f"{word}; attempts left: unknown", f"hsmctl user unlock {shell_word(user.name)}"
         )
     if user.coverage != FULL or user.role == INCONSISTENT:
-        why = "it is not the same on every HSM, so a login may fail on some; attempts left: unknown"
+        why = "it is inconsistent across HSMs, so a login may fail on some; attempts left: unknown"
         raise Denied(f"user {user.name}", why, f"hsmctl user repair {shell_word(user.name)}")
     if user.role != role:
         raise Conflict(f"user {user.name}", f"its role is {user.role}, not {role}", _LIST)

@@ -111,7 +111,7 @@ def _named_authority(session: Session, typed: Mapping[str, object], *, partly: b
     chosen = [name for name in ("ca_key", "ca_key_out", "signed_cert") if name in told]
     if len(chosen) > 1:
         options = " and ".join(f"--{name.replace('_', '-')}" for name in chosen)
-        raise UsageError("which CA", f"{options} exclude each other", "use one of them")
+        raise UsageError("cannot choose a CA", f"{options} are mutually exclusive", "use one of them")
     if "ca_token" in told:
         return _on_token(session, told)
     if "ca_key" in told and "ca_cert" in told:
@@ -128,7 +128,7 @@ def _named_authority(session: Session, typed: Mapping[str, object], *, partly: b
     if partly and not chosen:
         return {}
     raise UsageError(
-        "no CA given", "the CSR needs a CA that signs it", "--ca-key FILE --ca-cert FILE, or --ca-token NAME"
+        "no CA given", "a CA is needed to sign the CSR", "--ca-key FILE --ca-cert FILE, or --ca-token NAME"
     )
 
 
@@ -140,7 +140,7 @@ def _on_token(session: Session, told: Mapping[str, str]) -> dict[str, str]:
         Conflict: the context has no such token.
     """
     if "ca_key" not in told or "ca_key_out" in told or "signed_cert" in told:
-        raise UsageError("which CA key", f"--ca-token {told['ca_token']} needs --ca-key", "hsmctl key list")
+        raise UsageError("no CA key given", f"--ca-token {told['ca_token']} needs --ca-key", "hsmctl key list")
     if "ca_passphrase_file" in told:
         why = "the PIN comes from the token's entry in the context"
         raise UsageError("--ca-passphrase-file", why, "hsmctl config show")
@@ -195,9 +195,7 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
         *values: object, aws_root: Path | None, manufacturer_root: Path | None, skip_identity: str, **named: object
     ) -> int:
         if (aws_root is None) != (manufacturer_root is None):
-            raise UsageError(
-                "root certificates", "one of two is missing", "give both --aws-root and --manufacturer-root"
-            )
+            raise UsageError("root certificates", "only one was given", "give both --aws-root and --manufacturer-root")
         typed = {"aws_root": aws_root, "manufacturer_root": manufacturer_root}
         roots = {name: absolute(path) for name, path in typed.items() if path}
         identity = {"skip": skip_identity} if skip_identity else roots

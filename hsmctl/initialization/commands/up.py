@@ -116,7 +116,7 @@ def up(
     The single steps are `cluster create`, `hsm add`, `cluster init` and `cluster activate`.
     """
     if not name.strip() or not name.isprintable() or len(name) > 255:
-        raise UsageError("the cluster's name", "it has 1 to 255 printable characters", "hsmctl cluster up orders")
+        raise UsageError("the cluster's name", "it must have 1 to 255 printable characters", "hsmctl cluster up orders")
     texts["csr_out"] = absolute(str(texts["csr_out"] or f"{name}.csr")) if authority.get("ca") == "offline" else ""
     request = UpRequest(
         name=name, hsms=hsms, new=new, peers=peers, identity=identity, authority=authority, waivers=waivers, **texts
@@ -174,7 +174,7 @@ def _lines(result: UpResult, _: Page) -> Iterator[str]:
     which = result.name if result.name == result.cluster_id else f"{result.name} ({result.cluster_id})"
     if result.csr_file:
         yield f"{Mark.ATTENTION.glyph} {which} is waiting for your offline CA to sign {shell_word(result.csr_file)}"
-        yield "  Then run the same command again with --signed-cert FILE. Its first HSM is billed meanwhile."
+        yield "  Then run the same command again with --signed-cert FILE. The first HSM is billed while you wait."
         return
     size = f"{counted(result.hsms, 'HSM')} in {counted(result.zones, 'AZ')}"
     end = f"sync check: {result.sync_check}" if result.operation_id else "nothing to change"

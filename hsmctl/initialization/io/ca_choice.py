@@ -38,7 +38,7 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[Named], Secret]:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         given = ask(prompt)
         if named["ca"] == "new" and not Path(named["key"]).exists() and ask(prompt.repeated()) != given:
-            raise UsageError(prompt, "the two differ", "try again")
+            raise UsageError(prompt, "the two entries do not match", "try again")
         return given
 
     return read
@@ -91,7 +91,7 @@ class NamedAuthorities(Service):
                 return self._on_token(named)
             case "offline":
                 return _OfflineAuthority(named)
-        raise UsageError("no CA given", "the CSR needs a CA that signs it", _HINT)
+        raise UsageError("no CA given", "a CA is needed to sign the CSR", _HINT)
 
     def check_usable(self, named: Named) -> None:
         """Find out, without signing, whether a CA in files can sign later.
@@ -120,7 +120,7 @@ class NamedAuthorities(Service):
     def words(self, named: Named) -> str:
         """A description of the CA, such as `software CA /media/ca/ca.key`."""
         words = {
-            "context": "the CA of the context",
+            "context": "the context's CA",
             "file": f"software CA {named.get('key')}",
             "token": f"CA key {named.get('key')} on token {named.get('token')}",
             "new": f"new software CA {named.get('key')}",

@@ -42,7 +42,7 @@ class SoftwareAuthority:
             Conflict: the folder already holds a CA.
         """
         if any((folder / name).exists() for name in (CERTIFICATE, KEY)):
-            raise Conflict(f"{folder} already holds a CA", "it is not overwritten", "choose another folder")
+            raise Conflict(f"{folder} already holds a CA", "hsmctl does not overwrite it", "choose another folder")
         from hsmctl.cluster.io.ca_signing import create_ca
 
         certificate, key = create_ca(common_name, passphrase, clock.now(), rsa_key=rsa)

@@ -61,7 +61,7 @@ def _read(path: Path) -> list[bytes]:
             return [data]
         with ZipFile(BytesIO(data)) as archive:
             if sum(member.file_size for member in archive.infolist()) > LARGEST:
-                raise UsageError(str(path), "it holds more than 1 MiB", "check that it is the right file")
+                raise UsageError(str(path), "it is larger than 1 MiB", "check that it is the right file")
             return [archive.read(member) for member in archive.infolist() if not member.is_dir()]
     except (OSError, BadZipFile) as error:
         why = f"cannot be read: {getattr(error, 'strerror', None) or error}"

@@ -113,6 +113,6 @@ CHECK: View[tuple[IntegrationResult, ...]] = View(
     lines=_lines,
     names=lambda results: [each.name for each in results if each.name],
     items=lambda results: results,
-    nothing="no integrations to check; hsmctl help integrations shows how to make one",
+    nothing="no integrations to check; to create one, see hsmctl help integrations",
     check=_verdict,
 )

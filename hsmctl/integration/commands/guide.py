@@ -63,7 +63,7 @@ def _lines(shown: GuideShown, page: Page) -> Iterator[str]:
         yield from (f"     {line}" for line in step.lines)
     if shown.findings:
         yield from ("", "checked:", *finding_lines(shown.findings, page))
-        yield "not checked: the product's host; hsmctl net explain shows whether it can reach the HSMs"
+        yield "Not checked: the host that runs the product; to see whether it reaches the HSMs, run hsmctl net explain"
 
 
 GUIDE: View[GuideShown] = View(

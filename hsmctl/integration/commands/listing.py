@@ -53,7 +53,7 @@ def list_integrations(session: Session, hosts: tuple[str, ...], deadline: float)
     listing = session.connection.use(IntegrationRecords).list(hosts, seconds=deadline)
     if listing.unread and not listing.integrations:
         raise next(iter(listing.unread.values()))
-    warnings = tuple(f"{host} was not read: {error}" for host, error in listing.unread.items())
+    warnings = tuple(f"could not read {host}: {error}" for host, error in listing.unread.items())
     rows = tuple(map(_row, listing.integrations))
     return session.show(LIST, rows, warnings=warnings, code=ExitCode.PARTIAL if warnings else ExitCode.OK)
 
@@ -117,7 +117,7 @@ LIST = list_view(
     IntegrationRow,
     _COLUMNS,
     lambda row: row.name,
-    nothing="no integrations; hsmctl help integrations shows how to make one",
+    nothing="no integrations; to create one, see hsmctl help integrations",
 )
 SHOW: View[IntegrationRow] = View(
     schema="integration.show@1", document=IntegrationRow, lines=_show_lines, names=lambda row: [row.name]

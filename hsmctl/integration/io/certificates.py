@@ -51,7 +51,10 @@ def chain_finding(one: Integration, key: ServiceKey, sent: str, now: datetime) -
         return warn(what, f"{its} lacks the intermediate certificate {chain.missing}, and does not reach its root", fix)
     if chain.sent:  # CAs hand out chains without their root
         return ok(what, f"{its} is verified up to its last issuer, {chain.missing}, which clients must have")
-    says = f"{its} lacks the issuer {chain.missing}: clients cannot verify it, unless that is a root that they trust"
+    says = (
+        f"{its} does not include the issuer {chain.missing}; clients cannot verify it unless that is a root "
+        "that they trust"
+    )
     return warn(what, says, fix)
 
 

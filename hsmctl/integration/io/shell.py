@@ -37,7 +37,7 @@ class HostShell:
         said = _complaint(done.stderr) or f"exit code {done.status}"
         if said.startswith("sudo:"):
             raise Denied(f"sudo on {self.host.name}", said, "allow it in sudoers without a password")
-        raise Conflict(f"{what} failed on {self.host.name}", said, "correct that on the host, and try again")
+        raise Conflict(f"{what} failed on {self.host.name}", said, "fix this on the host, and try again")
 
 
 def _complaint(stderr: bytes) -> str:

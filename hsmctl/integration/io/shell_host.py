@@ -110,7 +110,7 @@ class ServiceHost:
         """Raise Denied unless commands run as root."""
         if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
             hint = toml_hint("run a lab as root; for a client host, allow sudo in its entry", "sudo", table="clients")
-            raise Denied(f"not root on {self.shell.host.name}", "the files of services belong to root", hint)
+            raise Denied(f"not root on {self.shell.host.name}", "service files are owned by root", hint)
 
     def sockets(self) -> Sequence[tuple[str, int]]:
         """The addresses and TCP ports on which it accepts connections."""

@@ -109,7 +109,7 @@ class ApacheConfiguration:
         pattern = posixpath.normpath(posixpath.join(self.root, include.values[0]))
         files = self.read(pattern)
         if "${" in pattern or not (files or include.name == "includeoptional"):
-            raise unreadable(include.file, f"it includes {pattern}, which hsmctl does not find")
+            raise unreadable(include.file, f"it includes {pattern}, which was not found")
         return iter(files.items())
 
     def _filled(self, value: str, given: Mapping[str, str]) -> str:

@@ -169,7 +169,7 @@ def _find(name: str, path: str, text: str) -> re.Match[str] | None:
     found = re.search(rf"^[ \t]*{re.escape(begin)}.*?{re.escape(end)}\r?\n?", text, re.DOTALL | re.MULTILINE)
     if {text.count(begin), text.count(end)} != {1 if found else 0}:
         hint = f"delete the lines from '{begin}' to '{end}' by hand"
-        raise Conflict(f"cannot edit {path}", "a mark of hsmctl is missing or repeated", hint)
+        raise Conflict(f"cannot edit {path}", "an hsmctl marker line is missing or duplicated", hint)
     return found
 
 

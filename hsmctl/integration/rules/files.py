@@ -23,7 +23,7 @@ from hsmctl.integration.rules.plain_text import assignment
 from hsmctl.integration.rules.web_servers import server_parts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
-NO_FILE_REPLACED = "only files of hsmctl are replaced"
+NO_FILE_REPLACED = ("only files written by hsmctl are replaced", "a file would be overwritten")
 HIDDEN = "•••"
 """Stands for a secret in files that are only shown."""
 _JAVA = (Product.TOMCAT, Product.JAVA)
@@ -86,8 +86,8 @@ def own_parts(one: Integration | None, present: Mapping[str, HostFile]) -> list[
 def foreign_finding(one: Integration, paths: Sequence[str]) -> Finding:
     """Whether the integration can be written without replacing one of these files."""
     if not paths:
-        return ok("other files", "no file of somebody else is in the way")
-    return bad("other files", f"hsmctl did not write {', '.join(paths)}", f"rename or move that on {one.host}")
+        return ok("other files", "no file conflicts")
+    return bad("other files", f"hsmctl did not write {', '.join(paths)}", f"rename or move it on {one.host}")
 
 
 def _variables(integration: Integration, pin: str) -> Mapping[str, str]:

@@ -63,13 +63,14 @@ def worst(findings: Iterable[Finding]) -> FindingLevel:
     return FindingLevel.worst((each.level for each in findings), default=FindingLevel.UNKNOWN)
 
 
-def required(what: str, findings: Iterable[Finding]) -> Precondition:
+def required(what: str, problem: str, findings: Iterable[Finding]) -> Precondition:
     """A precondition of a plan, which holds if no finding is bad or unknown."""
     found = list(findings)
     level = worst(found)
     decisive = [each for each in found if each.level is level]
     return Precondition(
         what=what,
+        problem=problem,
         holds=level in (FindingLevel.OK, FindingLevel.WARN),
         unknown=level is FindingLevel.UNKNOWN,
         why="; ".join(each.says for each in decisive),

@@ -41,12 +41,14 @@ def _windows(values: GuideValues, *, service: bool) -> Iterator[GuideStep]:
         (r"C:\ProgramData\Amazon\CloudHSM\customerCA.crt",),
     )
     yield GuideStep(
-        "Configure the HSMs, in a command prompt of an administrator:",
+        "Configure the HSMs in an administrator command prompt:",
         (rf'"{_WINDOWS}\bin\configure-ksp.exe" -a {" ".join(values.addresses)}',),
     )
     tool = rf'"{_WINDOWS}\tools\set_cloudhsm_credentials.exe" --username {values.crypto_user} --password PASSWORD'
     if service:
-        yield GuideStep("Store the credentials for SYSTEM, as which the service runs:", (f"psexec.exe -s {tool}",))
+        yield GuideStep(
+            "Store the credentials for SYSTEM, the account that runs the service:", (f"psexec.exe -s {tool}",)
+        )
     else:
         yield GuideStep("Store the credentials, as the Windows user who signs:", (tool,))
 
@@ -74,7 +76,7 @@ def _adcs(values: GuideValues) -> Iterator[GuideStep]:
     yield from _windows(values, service=True)
     yield GuideStep("Add the role Active Directory Certificate Services, with the service Certification Authority.")
     yield GuideStep("Configure it with a new private key and this cryptographic provider:", (f"RSA#{_PROVIDER}",))
-    yield GuideStep("Before it issues a certificate, see that every HSM has its key:", ("hsmctl sync check",))
+    yield GuideStep("Before it issues a certificate, check that every HSM has its key:", ("hsmctl sync check",))
 
 
 def _signtool(values: GuideValues) -> Iterator[GuideStep]:

@@ -18,8 +18,8 @@ CONNECTIONS = 900
 SESSIONS = 1024
 """Of one process; each thread can use one."""
 _EFFECTS = {
-    "environment": "the service starts without the variables of the library",
-    "OpenSSL": "OpenSSL does not load the library of the HSM",
+    "environment": "the service starts without the library's environment variables",
+    "OpenSSL": "OpenSSL does not load the HSM library",
     "key reference": "the server cannot find its key",
     "env": "NGINX removes this variable from its workers",
     "ssl_engine": "NGINX cannot load keys through the engine",
@@ -40,7 +40,7 @@ def file_findings(
     found = [bad(part.topic, says, fix) for part in parts if (says := _difference(part, present.get(part.path)))]
     main = present.get(main_file(integration), HostFile()).content
     if integration.product is Product.HAPROXY and re.search(f"^{CHROOT}", main, re.MULTILINE):
-        found.append(bad("chroot", "HAProxy's workers are in a chroot, without the files of the library", fix))
+        found.append(bad("chroot", "HAProxy's workers run in a chroot that lacks the library's files", fix))
     return found or [ok("files", f"{counted(len(parts), 'file')} with the lines that hsmctl wrote")]
 
 
@@ -51,7 +51,7 @@ def _difference(part: FilePart, file: HostFile | None) -> str:
     if isinstance(part, OwnFile) and not part.derived:
         return ""
     if isinstance(part, OwnFile) and (part.secret or part.topic == "certificate"):
-        return "" if file.content == part.content else f"{part.path} is not as hsmctl would write it"
+        return "" if file.content == part.content else f"{part.path} differs from what hsmctl would write"
     there = {line.strip() for line in file.content.splitlines()}
     line = next((line for line in map(str.strip, part.content.splitlines()) if line not in there), "")
     return line and _with_effect(f"{part.path} lacks '{line}'", line.split()[0], part.topic)
@@ -85,7 +85,7 @@ def access_finding(integration: Integration, closed: Sequence[str]) -> Finding:
     if not closed:
         return ok("access", f"{integration.user} can open the library and its files")
     ours = closed[0].startswith((integration.path(), integration.lab_folder or integration.path()))
-    fix = integration.command("apply") if ours else f"on {integration.host}: namei -l {closed[0]} shows the rights"
+    fix = integration.command("apply") if ours else f"check the permissions on {integration.host}: namei -l {closed[0]}"
     more = f" and {counted(len(closed) - 1, 'other file')}" if closed[1:] else ""
     return bad("access", f"the service's user {integration.user} cannot open {closed[0]}{more}", fix)
 
@@ -133,5 +133,5 @@ def selinux_findings(integration: Integration, software: HostSoftware) -> Iterat
     """A finding if SELinux does not let the server connect to the HSMs."""
     boolean = _BOOLEANS.get(integration.product)
     if integration.on_cloudhsm and boolean in software.selinux_off:
-        says = f"SELinux is enforcing and {boolean} is off: only a policy of your own would allow port 2223"
+        says = f"SELinux is enforcing and {boolean} is off, so port 2223 is blocked unless a custom policy allows it"
         yield warn("SELinux", says, f"on {integration.host}: setsebool -P {boolean} on")

@@ -177,12 +177,12 @@ def parse_record(text: str, where: str = "the plan") -> Integration:
     try:
         raw = json_document(text)
         if raw["format"] != _FORMAT:
-            raise Conflict(f"cannot read {where}", "a newer hsmctl wrote it", "update hsmctl")
+            raise Conflict(f"cannot read {where}", "it was written by a newer hsmctl", "update hsmctl")
         return _integration(raw)
     except (KeyError, TypeError, ValueError) as error:
         hint = "restore the file; or delete it and run hsmctl integration apply with all options"
         raise Conflict(
-            f"cannot read {where}", f"it is not the record of an integration: {reading_fault(error)}", hint
+            f"cannot read {where}", f"it is not an integration record: {reading_fault(error)}", hint
         ) from error
 
 
@@ -206,5 +206,5 @@ def _members(kind: type[Integration | ServiceKey], raw: Mapping[str, Any]) -> di
     known = [each for each in fields(kind) if each.name in raw]
     for each in known:
         if each.type in ("str", "int") and type(raw[each.name]).__name__ != each.type:
-            raise ValueError(f"the member '{each.name}' has an invalid value")
+            raise ValueError(f"the field '{each.name}' has an invalid value")
     return {each.name: raw[each.name] for each in known}

@@ -71,7 +71,7 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
         return unknown("coverage", f"cloudhsm-cli does not report where {identity} is", "hsmctl sync check")
     if connected < active:
         return unknown("coverage", f"{identity}: cloudhsm-cli is connected to {hsms}", "hsmctl net probe")
-    return ok("coverage", f"{identity} is on {hsms} (reported)")
+    return ok("coverage", f"{identity} is on {hsms}")
 
 
 def signing_finding(key: Key) -> Finding:
@@ -82,12 +82,14 @@ def signing_finding(key: Key) -> Finding:
         "create another key with hsmctl key generate, and apply it with --key",
     )
     if "sign" not in key.attributes | key.unknown:
-        return bad(what, f"{name} may not sign", f"hsmctl key set {shell_word(uri_to_type(name))} sign=true")
+        return bad(
+            what, f"{name} has no permission to sign", f"hsmctl key set {shell_word(uri_to_type(name))} sign=true"
+        )
     if "extractable" in key.attributes:
-        return warn(what, f"{name} can be exported with the PIN that is on the host", fix)
+        return warn(what, f"{name} can be exported with the PIN stored on the host", fix)
     if not {"local", "never_extractable"} <= key.attributes:
-        return warn(what, f"the HSM does not report that {name} has never been outside it", fix)
-    return ok(what, f"{name} was made in the HSM and has never been extractable")
+        return warn(what, f"{name} may have existed outside the HSM", fix)
+    return ok(what, f"{name} was generated on the HSM and has never been extractable")
 
 
 def certificate_finding(
@@ -97,14 +99,14 @@ def certificate_finding(
     what, fix = "certificate", f"{integration.command('apply')} with --ca-key KEY, or with --csr-out and then --cert"
     its, until = f"the certificate of {key.label}", f"{certificate.not_after:%Y-%m-%d}"
     if certificate.public_key != public_key:
-        return bad(what, f"{its} ({certificate.subject}) belongs to another key than that on the HSM", fix)
+        return bad(what, f"{its} ({certificate.subject}) does not match the key on the HSM", fix)
     if not certificate.not_before <= now <= certificate.not_after:
         return bad(what, f"{its} is valid only from {certificate.not_before:%Y-%m-%d} to {until}", fix)
     if lacking := [name for name in integration.server_names if not _covers(certificate, name)]:
-        return bad(what, f"{its} is not for {', '.join(lacking)}", fix)
+        return bad(what, f"{its} is not valid for {', '.join(lacking)}", fix)
     if certificate.not_after - now < min(_RENEW, (certificate.not_after - certificate.not_before) / 3):
         return warn(what, f"{its} expires on {until}", fix)
-    return ok(what, f"{its} belongs to the key on the HSM and is valid until {until}")
+    return ok(what, f"{its} matches the key on the HSM and is valid until {until}")
 
 
 def _covers(certificate: ServiceCertificate, name: str) -> bool:
@@ -129,4 +131,4 @@ def key_file_findings(
             fix = "apply a new key with --key, revoke the certificate, and delete the file"
             yield bad("key file", f"the private key {label} is also in {', '.join(copies)}", fix)
         else:
-            yield ok("key file", f"{label} is in no unencrypted PEM file in {', '.join(folders)}")
+            yield ok("key file", f"{label} was not found in any unencrypted PEM file in {', '.join(folders)}")

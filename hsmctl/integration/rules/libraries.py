@@ -100,7 +100,7 @@ def _obstacle(library: HsmLibrary, product: Product, software: HostSoftware, hsm
     if version_of(software.openssl) < version_of(needs.openssl):
         return f"OpenSSL {needs.openssl} or later (found: {software.openssl or 'no command openssl'})"
     if library is HsmLibrary.CLOUDHSM_PROVIDER and hsm_type.startswith("hsm1"):
-        return f"a cluster of hsm2m.medium (found: {hsm_type})"
+        return f"an hsm2m.medium cluster (found: {hsm_type})"
     if product is Product.HAPROXY and version_of(software.haproxy) < (2, 6):
         return f"HAProxy 2.6 or later (found: {software.haproxy or 'no command haproxy'})"
     if product in _JAVA and not software.java_providers:

@@ -99,16 +99,16 @@ def check_options(options: IntegrationOptions) -> None:
             check_form(option, value)
     source = options.certificates
     if len(source.chosen) > 1:
-        raise UsageError(" and ".join(source.chosen), "certificates come from one source", "give one of them")
+        raise UsageError(" and ".join(source.chosen), "only one certificate source can be used", "give one of them")
     if (source.ca_token or source.ca_certificate) and not source.ca_key:
-        raise UsageError("--ca-cert and --ca-on", "they describe the key of a CA", "add --ca-key KEY")
+        raise UsageError("--ca-cert and --ca-on", "they apply only to a CA key", "add --ca-key KEY")
 
 
 def check_options_fit(options: IntegrationOptions, product: Product) -> None:
     """Raise UsageError if an option has no meaning for the product."""
     for option, _, products in _given(options):
         if product not in products:
-            raise UsageError(f"{option} with {product}", f"it is for {', '.join(products)}", "leave it out")
+            raise UsageError(f"{option} with {product}", f"it is for {', '.join(products)}", "omit it")
 
 
 def _given(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:

@@ -18,9 +18,7 @@ LIBRARY_FOLDER = "/opt/oracle/extapi/64/hsm"
 FOLDERS = (LIBRARY_FOLDER, "/opt/oracle/extapi/64", "/opt/oracle/extapi", "/opt/oracle")
 MASTER_KEY = b"ORACLE.TDE.HSM.MK."
 """How the label of a master key begins (UNCONFIRMED: AWS's guide does not name it)."""
-DATA_LOSS = (
-    "without its master keys, also the earlier ones, an Oracle database and its backups can never be decrypted again"
-)
+DATA_LOSS = "without its current and previous master keys, an Oracle database and its backups can never be decrypted"
 _HSM_WALLET = r"(?i:[ \t]*encryption_wallet_location *= *\( *source *= *\( *method *= *hsm *\) *\)[ \t\r]*$)"
 
 
@@ -92,5 +90,5 @@ def backup_finding(seen: datetime, backups: Sequence[Backup]) -> Finding:
         return bad("backup", "the cluster has no READY backup", fix)
     created, backup_id = max(ready)
     if created > seen:
-        return ok("backup", f"{backup_id} was made after the newest master key was first seen (inferred)")
+        return ok("backup", f"{backup_id} was taken after the newest master key was first seen")
     return unknown("backup", f"no backup since the newest master key was first seen, at {instant(seen)}", fix)

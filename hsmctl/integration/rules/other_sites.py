@@ -19,7 +19,7 @@ from hsmctl.integration.rules.openssl import key_source
 from hsmctl.integration.rules.web_servers import site_path
 
 TOPIC = "other sites"
-NO_SITE_HIDDEN = "no other site or listener is hidden"
+NO_SITE_HIDDEN = ("no other site or listener is shadowed", "the site conflicts with another one")
 _PLACEHOLDERS = ("", "_", "localhost", "default", "$hostname")
 """What people call a site that is meant for every name."""
 
@@ -45,14 +45,14 @@ class OtherSites:
     def finding(self) -> Finding:
         """The first conflict, with its fix."""
         found = next(self._conflicts(), None)
-        return found or ok(TOPIC, f"no other site or listener on port {self._port} is hidden")
+        return found or ok(TOPIC, f"no other site or listener on port {self._port} is shadowed")
 
     def findings(self) -> Iterator[Finding]:
         """Everything about a site that is installed."""
         yield self.finding()
         yield from self.obstacles()
         if self.lacks_listen:
-            yield bad("site", f"Apache has no line Listen for port {self._port}", self.one.command("apply"))
+            yield bad("site", f"Apache has no Listen directive for port {self._port}", self.one.command("apply"))
 
     def obstacles(self) -> Iterator[Finding]:
         """Why clients would not get the site of the integration."""
@@ -146,7 +146,7 @@ class OtherSites:
                 yield bad(TOPIC, f"{name} takes port {port} from the main server ({each})", self._elsewhere(""))
         for each in (*self.listeners, *self.listens):
             if each.ports is None or (each in self._beside and any("${" in name for name in each.names)):
-                says = f"{each} takes its port or name from a variable whose value hsmctl does not know"
+                says = f"{each} takes its port or name from a variable that hsmctl cannot resolve"
                 yield unknown(TOPIC, says, "write the value into that file")
         if self._is_held():
             says = f"port {port} is in use, but not by anything in the configuration of {self.one.product}"

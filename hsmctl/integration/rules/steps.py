@@ -113,7 +113,7 @@ class IntegrationChange:
 def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
     """Save, write, test, restart and check."""
     one = change.integration
-    yield Step(action=IntegrationAction.SAVE_FILES, says="save the present files, which are put back if a test fails")
+    yield Step(action=IntegrationAction.SAVE_FILES, says="back up the current files, to restore them if a test fails")
     if one.lab_folder and not change.removes:
         yield Step(
             action=IntegrationAction.COPY_LAB_KEYS, says=f"give {one.user} a copy of the lab's keys in {one.lab_folder}"

@@ -172,11 +172,15 @@ def import_certificate(
         owner, imported = connection.use(KeyCertificates).of_key(replicas, name, found, seconds=choice.seconds)
         key_id = owner.identity.key_id
     elif len(found) > 1:
-        raise UsageError("which certificate?", f"{file} holds {len(found)} certificates", "name its key with --key KEY")
+        raise UsageError(
+            "cannot choose a certificate",
+            f"{file} holds {len(found)} certificates",
+            "specify the matching key with --key KEY",
+        )
     wanted = ImportOptions(label=label.encode(errors="surrogateescape"), key_id=key_id, allow_duplicate=allow_duplicate)
     made = connection.use(KeyMove).import_object(replicas, imported, wanted, seconds=choice.seconds)
     if len(found) > 1:
-        session.out.say(f"note: of the {len(found)} certificates in the file, only that of the key was stored")
+        session.out.say(f"note: the file has {len(found)} certificates; only the one that matches the key was stored")
     return show_imported(session, choice, CERTIFICATE_IMPORTED, made, imported.says)
 
 
@@ -247,7 +251,7 @@ CERTIFICATES: View[CertificateList] = View(
     lines=_list_lines,
     names=lambda found: [shown.label for shown in found.certificates],
     items=lambda found: found.certificates,
-    nothing="this user sees no certificates",
+    nothing="no certificates are visible to this user",
 )
 REQUESTED, SELFSIGNED = written_view("key.csr@1"), written_view("key.selfsign@1")
 CERTIFICATE_EXPORTED = written_view("key.cert.export@1")

@@ -130,7 +130,7 @@ def derive_secret(
     The ECDH secret is the raw result: apply a key derivation function before you use it as a key.
     """
     if bool(peer) == bool(hkdf):
-        raise UsageError("which method?", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
+        raise UsageError("cannot choose a method", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
     only_for(("HKDF",), "HKDF" if hkdf else "ECDH", {"--salt": salt, "--info": info, "--bits": bits != _BITS})
     how = Mechanism(name="HKDF_DERIVE", hash=hkdf or "", hkdf_salt=parse_hex("--salt", salt), info=os.fsencode(info))
     if label and hkdf and not out:
@@ -138,7 +138,7 @@ def derive_secret(
         return _derive_key(session, choice, key, how, bits, new)
     if out is None or label:
         raise UsageError(
-            "which output?", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
+            "cannot choose an output", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
     name, connection = choice.key_name(key), session.connection
     replicas = choice.single_token(name.uri)

@@ -117,7 +117,10 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     made = session.connection.use(KeyEncryption).encrypt(
         replicas, name, read_parts(file, seconds), how, seconds=seconds
     )
-    short = f"a random IV of {how.iv_size} bytes can repeat, which reveals the data; {GCM_IV_BYTES} bytes are usual"
+    short = (
+        f"a random {how.iv_size}-byte IV can repeat, which exposes the data; the standard length is "
+        f"{GCM_IV_BYTES} bytes"
+    )
     warnings = (short,) if how.iv_size < GCM_IV_BYTES else ()
     return session.show(ENCRYPTED, write_pieces(key, how.algorithm, out, made, secret=False), warnings=warnings)
 

@@ -63,8 +63,8 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
                 if len(part) < PIECE:  # a terminal would wait for a second end
                     return
     except TimeoutError:
-        what = f"cannot read {'standard input' if path == '-' else path} to its end"
-        raise Unreachable(what, "the time limit is over", "allow more time with --timeout") from None
+        what = f"cannot read all of {'standard input' if path == '-' else path}"
+        raise Unreachable(what, "timed out", "allow more time with --timeout") from None
     except OSError as error:
         raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error
 

@@ -9,7 +9,6 @@ import click
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -170,8 +169,10 @@ def created_document(made: CreatedKeys) -> KeyMade:
 
 def created_lines(made: KeyMade, page: Page) -> list[str]:
     """New objects as text."""
-    seen = f"{Mark.REPORTED.glyph} seen on {counted(len(made.seen_on), 'replica')}: {', '.join(made.seen_on)}"
-    nowhere = [f"{Mark.BAD.glyph} not seen in time on {', '.join(made.missing_on)}"] if made.missing_on else []
+    seen = f"{Mark.REPORTED.glyph} Present on {', '.join(made.seen_on)}"
+    nowhere = (
+        [f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(made.missing_on)}"] if made.missing_on else []
+    )
     return [*key_table(made.keys, page), "", seen, *nowhere, *([made.coverage.line] if made.coverage else [])]
 
 

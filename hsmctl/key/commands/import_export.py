@@ -225,14 +225,16 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
     if imported.warning:
         session.out.say(f"warning: {imported.warning}")
     if imported.object_class in (ObjectClass.PRIVATE, ObjectClass.SECRET):
-        session.out.say(
-            f"note: {imported.says}: other copies of the file can still reveal this key, although it is now in an HSM"
-        )
+        session.out.say(f"note: {imported.says}: the key is now in the HSM, but any copy of the file still exposes it")
 
 
 def _imported_lines(brought: ImportedKey, page: Page) -> list[str]:
-    seen = f"{Mark.REPORTED.glyph} seen on {', '.join(brought.seen_on)}; from {brought.source}"
-    missing = [f"{Mark.BAD.glyph} not seen in time on {', '.join(brought.missing_on)}"] if brought.missing_on else []
+    seen = f"{Mark.REPORTED.glyph} Present on {', '.join(brought.seen_on)}; imported from {brought.source}"
+    missing = (
+        [f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(brought.missing_on)}"]
+        if brought.missing_on
+        else []
+    )
     return [*key_table([brought.key], page), "", seen, *missing, *([brought.coverage.line] if brought.coverage else [])]
 
 

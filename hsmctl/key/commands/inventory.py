@@ -98,7 +98,9 @@ def _lines(found: KeyInventory, page: Page) -> Iterator[str]:
 
 
 def _scope(found: KeyInventory) -> str:
-    return f"{counted_of(len(found.keys), found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
+    return (
+        f"{counted_of(len(found.keys), found.total, 'object')} visible to {user_names([found.user])} on {found.replica}"
+    )
 
 
 def _csv(found: KeyInventory) -> str:

@@ -130,8 +130,8 @@ def issue_certificate(
     warnings = list(issued.warnings)
     if chain and issued.missing_issuer:
         warnings.append(
-            f"the chain lacks the issuer {issued.missing_issuer}: unless that is a root that clients trust, "
-            "add this intermediate certificate to the file of --ca-cert"
+            f"the chain does not include the issuer {issued.missing_issuer}; unless it is a root that clients "
+            "trust, add it to the --ca-cert file"
         )
     return session.show(ISSUED, shown, warnings=tuple(warnings))
 

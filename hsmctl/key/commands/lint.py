@@ -167,7 +167,7 @@ def _lint_lines(found: KeyLint, page: Page) -> Iterator[str]:
         yield ""
     kept = [rule.rule for rule in found.rules if rule.outcome == "kept"]
     if kept:
-        yield f"{Mark.REPORTED.glyph} kept: {', '.join(kept)}"
+        yield f"{Mark.REPORTED.glyph} passed: {', '.join(kept)}"
     for rule in found.rules:
         if rule.why_not:
             yield from wrapped("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
@@ -215,9 +215,9 @@ def _summary(found: KeyLint) -> str:
     bad = ", ".join(f"{count:,} {each}" for each, count in counts.items() if count)
     rules = ", ".join(dict.fromkeys(shown.rule for shown in found.findings))
     open_ = ", ".join(dict.fromkeys(each.rule for each in found.unjudged))
-    seen = f"in {counted_of(found.keys, found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
-    what = f"{counted(len(found.findings), 'finding')} ({bad}; {rules})" if found.findings else "nothing found"
-    return f"{what} {seen}{f'; not fully checked: {open_}' if open_ else ''}"
+    scope = f"{counted_of(found.keys, found.total, 'object')} as {user_names([found.user])} on {found.replica}"
+    what = f"{counted(len(found.findings), 'finding')} ({bad}; {rules})" if found.findings else "No findings"
+    return f"{what}. Checked {scope}{f'; incomplete: {open_}' if open_ else ''}"
 
 
 def _lint_check(found: KeyLint) -> Check:

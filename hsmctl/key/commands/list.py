@@ -160,7 +160,9 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
         sharing, why = _sharing(choice, replica, [found], [shown.key])
         own = (sharing or {}).get(shown.key.uri)
         shown = replace(
-            shown, sharing=own, sharing_unknown=None if own else why or "cloudhsm-cli does not list it once"
+            shown,
+            sharing=own,
+            sharing_unknown=None if own else why or "cloudhsm-cli lists no key or several keys that match it",
         )
     return session.show(SHOWN, shown)
 
@@ -215,10 +217,10 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
 
 
 def _list_lines(found: KeyList, page: Page) -> list[str]:
-    scope = f"{counted_of(found.seen, found.total, 'object')} seen as {user_names([found.user])} on {found.replica}"
-    shown = f"{len(found.keys):,} shown; " if len(found.keys) < found.seen else ""
+    scope = f"{counted_of(found.seen, found.total, 'object')} visible to {user_names([found.user])} on {found.replica}"
+    shown = f"; {len(found.keys):,} shown" if len(found.keys) < found.seen else ""
     unknown = [f"Owners, sharing and quorum values are unknown: {found.sharing_unknown}"] * bool(found.sharing_unknown)
-    return [*key_table(found.keys, page, found.sharing), "", shown + scope, *unknown]
+    return [*key_table(found.keys, page, found.sharing), "", scope + shown, *unknown]
 
 
 def _shown_lines(found: KeyShown, page: Page) -> list[str]:
@@ -231,10 +233,10 @@ def _shown_lines(found: KeyShown, page: Page) -> list[str]:
         ("fingerprint", fingerprint(key)),
         ("attributes", " ".join(key.attributes)),
         ("uri", key.uri),
-        *([("other half", f"{found.other_half} (joined by {found.joined_by})")] if found.other_half else ()),
+        *([("paired with", f"{found.other_half} (matched by {found.joined_by})")] if found.other_half else ()),
         *(found.sharing.cells.items() if found.sharing else ()),
         *([("owner, sharing", f"unknown: {found.sharing_unknown}")] if found.sharing_unknown else ()),
-        ("seen on", found.replica),
+        ("read from", found.replica),
     ]
     width = None if page.wide else 64
     return details([*pairs, *((name.replace("_", " "), _short(value, width)) for name, value in found.values.items())])
@@ -254,7 +256,7 @@ LIST: View[KeyList] = View(
     lines=_list_lines,
     names=lambda found: _names(found.keys),
     items=lambda found: found.keys,
-    nothing="this user sees no keys",
+    nothing="no keys are visible to this user",
 )
 FOUND: View[KeyList] = View(
     schema="key.find@1",

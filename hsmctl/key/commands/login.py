@@ -58,22 +58,28 @@ def _rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:
 
 
 def _reset_lines(logins: tuple[LoginRow, ...], _: Page) -> list[str]:
-    return [f"the PIN of {row.user} on {row.realm}, refused by {row.refused_by}, can be tried again" for row in logins]
+    return [
+        f"Cleared the failed login of {row.user} on {row.realm} (rejected by {row.refused_by}); the next command "
+        "will try the PIN again"
+        for row in logins
+    ]
 
 
 _COLUMNS: tuple[Column[LoginRow], ...] = (
     Column(title="", cell=lambda _: Mark.BAD.glyph),
     Column(title="USER", cell=lambda row: row.user),
-    Column(title="REALM", cell=lambda row: row.realm, shrinks=True),
-    Column(title="REFUSED BY", cell=lambda row: row.refused_by, shrinks=True),
+    Column(title="CLUSTER OR TOKEN", cell=lambda row: row.realm, shrinks=True),
+    Column(title="REJECTED BY", cell=lambda row: row.refused_by, shrinks=True),
     Column(title="AT", cell=lambda row: instant(row.refused_at)),
 )
-STATUS = list_view("login.status@1", LoginRow, _COLUMNS, lambda row: row.user, nothing="no PIN was refused")
+STATUS = list_view(
+    "login.status@1", LoginRow, _COLUMNS, lambda row: row.user, nothing="no failed logins recorded on this machine"
+)
 RESET: View[tuple[LoginRow, ...]] = View(
     schema="login.reset@1",
     document=tuple[LoginRow, ...],
     lines=_reset_lines,
     names=lambda logins: [row.user for row in logins],
     items=lambda logins: logins,
-    nothing="no PIN was refused: there is nothing to reset",
+    nothing="no failed logins to reset",
 )

@@ -106,7 +106,7 @@ def sign_file(
 ) -> int:
     """Sign a file of any size. RSA and ECDSA hash the file on this machine and send only the digest to the token."""
     if options.salt == "auto":
-        raise UsageError("--salt-length auto", "it is only for verifying", "give a number, digest or max")
+        raise UsageError("--salt-length auto", "it applies only to verification", "give a number, digest or max")
     return _sign(session, choice, key, file, out, options)
 
 

@@ -77,7 +77,7 @@ class TokenChoice:
         entry = next((entry for entry in context.tokens if entry.name == chosen), None)
         is_unknown = not (entry and entry.label and uri.token) and not _entries(context, uri)
         if not is_unknown and not (entry and _matches(uri, entry)):
-            raise UsageError("which token?", f"{uri} is not on {chosen}", "name keys of one token only")
+            raise UsageError("cannot choose a token", f"{uri} is not on {chosen}", "name keys of one token only")
         return self
 
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
@@ -124,7 +124,7 @@ class TokenChoice:
         found = self.replicas(uri)
         if len({each.cluster_id or each.name for each in found}) > 1:
             names = ", ".join(each.name for each in found)
-            raise UsageError("which token?", f"the context has several unrelated tokens: {names}", "--on NAME")
+            raise UsageError("cannot choose a token", f"the context has several unrelated tokens: {names}", "--on NAME")
         return found
 
     def label(self, replica: Replica) -> str:
@@ -151,7 +151,9 @@ def token_name(context: Context, text: str) -> str:
         )
     found = _entries(context, uri)
     if len({entry.cluster or entry.name for entry in found}) > 1:
-        raise UsageError("which token?", f"{uri} matches {', '.join(entry.name for entry in found)}", "--on NAME")
+        raise UsageError(
+            "cannot choose a token", f"{uri} matches {', '.join(entry.name for entry in found)}", "--on NAME"
+        )
     if found:
         return found[0].name
     if context.kind is ContextKind.LAB and uri.token is not None:

@@ -154,5 +154,5 @@ def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: d
     issuer, request = check_anchor(anchor, now), requested(csr)
     if key.public_key() != issuer.public_key():
         what = f"the CA certificate {issuer.subject.rfc4514_string()}"
-        raise Conflict(what, "it is not the certificate of the token's key", "give the certificate of this key")
+        raise Conflict(what, "it does not match the key on the token", "give the certificate of this key")
     return issued(request, issuer, key, signature_hash(key), now)

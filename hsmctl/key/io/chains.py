@@ -45,7 +45,7 @@ class CertificateChain:
         """Why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 if that is for a CA."""
         top = self.path[-1]
         if self.missing and any(each.subject == top.issuer for each in self.unused):
-            return f"the signature of {_name(top)} is not by the key of the given {self.missing}"
+            return f"{_name(top)} was not signed by the key of the given {self.missing}"
         for place, issuer in enumerate(self.path[1:]):
             constraints, usage = extension(issuer, x509.BasicConstraints), extension(issuer, x509.KeyUsage)
             if not _is_valid(issuer, now):

@@ -116,7 +116,7 @@ def _refuse_other_formats(data: bytes, text: str) -> None:
     if not data:
         found.append(("empty", "check the command that wrote it"))
     if "BEGIN " in text and "-----BEGIN " not in text and (odd := lookalike(text)):
-        found.append((f"PEM that a word processor has changed ({odd})", "copy it again as plain text"))
+        found.append((f"PEM altered by a word processor ({odd})", "copy it again as plain text"))
     if found:
         raise UsageError("cannot read the file", f"it is {found[0][0]}", found[0][1])
 

@@ -64,7 +64,9 @@ class CheckedRequest:
         authorities = CertificateChain.of(issuer, others, now)
         _check_issuer(issuer, self._order, now)
         if fault := authorities.fault(now, 2 if self._order.profile is CertificateProfile.CA else 1):
-            raise Conflict("the chain of the CA is not valid", fault, "give its current chain with --ca-cert FILE")
+            raise Conflict(
+                "the CA's certificate chain is not valid", fault, "give its current chain with --ca-cert FILE"
+            )
         key = key_on_token(certified_key(chain[0]), sign)
         end = self._order.expiry(now, issuer.not_valid_after_utc)
         builder = new_certificate(self._subject, self._request.public_key(), now, end).issuer_name(issuer.subject)
@@ -114,7 +116,7 @@ class CheckedRequest:
 
     def _warnings(self, issuer: x509.Certificate, end: datetime) -> Iterator[str]:
         if end == issuer.not_valid_after_utc:
-            yield f"the certificate expires with that of its CA, on {end:%Y-%m-%d}"
+            yield f"the certificate expires together with the CA certificate, on {end:%Y-%m-%d}"
         if is_authority(self._request) and self._order.profile is not CertificateProfile.CA:
             yield f"the request asks for a CA certificate, but this is a {self._order.profile} certificate"
         if extension(issuer, x509.NameConstraints):
@@ -125,11 +127,13 @@ def _read_request(data: bytes) -> x509.CertificateSigningRequest:
     parts = file_parts(data)
     requests = [part for part in parts if part.content is Content.REQUEST]
     if len(requests) != 1:
-        raise wrong_content("cannot read one certificate signing request", parts, "create one: hsmctl key csr")
+        raise wrong_content("cannot read a single certificate signing request", parts, "create one: hsmctl key csr")
     try:
         return x509.load_der_x509_csr(requests[0].data)
     except (ValueError, x509.InvalidVersion) as error:
-        raise UsageError("cannot read the certificate signing request", "it is damaged", "ask for it again") from error
+        raise UsageError(
+            "cannot read the certificate signing request", "it is damaged", "ask the requester for a new copy"
+        ) from error
 
 
 def _check_request(request: x509.CertificateSigningRequest) -> None:
@@ -150,10 +154,12 @@ def _check_request(request: x509.CertificateSigningRequest) -> None:
         raise Conflict(what, f"it is signed with {digest.name}", "ask for a request that is signed with SHA-256")
     if RSA_PSS_OID in request.tbs_certrequest_bytes:
         raise Conflict(
-            what, "its key is restricted to RSA-PSS, which the certificate would not say", "ask for another key"
+            what,
+            "its key is restricted to RSA-PSS, and the certificate would lose that restriction",
+            "ask for a request with a different key",
         )
     if not request.is_signature_valid:
-        raise Conflict(what, "its own signature is not valid", "ask for it again")
+        raise Conflict(what, "its own signature is not valid", "ask the requester for a new copy")
     if isinstance(public, rsa.RSAPublicKey) and public.key_size < _LEAST_RSA_BITS:
         raise Conflict(
             what, f"its RSA key has only {public.key_size} bits", f"ask for a key of {_LEAST_RSA_BITS} or more"

@@ -56,12 +56,12 @@ class KeyFormats:
             UsageError: The file holds something else or several objects, or the passphrase is wrong.
         """
         if encoding != "auto" and kind not in _LENGTHS:
-            raise UsageError("--encoding", "it is only for keys that are plain bytes", "give their type with --kind")
+            raise UsageError("--encoding", "it applies only to raw keys", "give their type with --kind")
         parts = file_parts(data) if encoding == "auto" else []
         if parts and parts[0].content is Content.JSON:
             return _of_kind(parse_jwk(parts[0].data, kid, kind), kind)
         if kid:
-            raise UsageError("--kid", "the file is not a JWK set", "leave it out")
+            raise UsageError("--kid", "the file is not a JWK set", "omit it")
         if kind in _LENGTHS and not parts:
             value = secret_bytes(data, encoding, _LENGTHS[kind])
             return parse_secret(value, kind) if kind in ("aes", "generic") else parse_raw_private(value, kind)
@@ -165,7 +165,7 @@ def _only_part(parts: list[FilePart], kind: str) -> FilePart:
     if len(chosen) == 1 and chosen[0].content in _CONTENTS.values():
         return chosen[0]
     raise wrong_content(
-        "cannot import one key or certificate", parts, _way_to_import([part.content for part in chosen])
+        "cannot import a single key or certificate", parts, _way_to_import([part.content for part in chosen])
     )
 
 
@@ -183,7 +183,7 @@ def _of_kind(found: Imported, kind: str) -> Imported:
     """The object, if it is what `--kind` says."""
     algorithm = "" if found.object_class is ObjectClass.CERTIFICATE else found.says.lower()
     if kind != "auto" and not found.object_class.startswith(kind) and not algorithm.startswith(kind):
-        raise UsageError(f"--kind {kind}", f"the file holds a {found.object_class}, {found.says}", "leave it out")
+        raise UsageError(f"--kind {kind}", f"the file holds a {found.object_class}, {found.says}", "omit it")
     return found
 
 

@@ -96,7 +96,10 @@ def _decrypt(data: bytes, password: bytes) -> object:
         plain = _decrypted_pkcs8(data, password)
         refuse_pss_only(plain)
         if not plain:
-            _logger.warning("if this key is restricted to RSA-PSS, which hsmctl cannot see here, the token loses that")
+            _logger.warning(
+                "hsmctl cannot tell whether this key is restricted to RSA-PSS; the token would not keep "
+                "that restriction"
+            )
     return key
 
 

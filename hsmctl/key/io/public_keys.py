@@ -58,7 +58,7 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
         length = 1 + (2 * size if len(point) > 2 * size else size)  # a short point is compressed
         return ec.EllipticCurvePublicKey.from_encoded_point(curve, point[-length:])
     except (KeyError, ValueError, UnsupportedAlgorithm) as error:
-        why = f"the {key.identity.object_class} does not show all of its public values"
+        why = f"the {key.identity.object_class} does not expose all of its public values"
         raise UsageError(
             f"cannot read the public key of {key.identity}", why, "name the public key instead: type=public"
         ) from error

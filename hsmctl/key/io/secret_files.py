@@ -52,6 +52,6 @@ def _recognized(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
         why = f"the file could be {encoding} for {len(value)} bytes, or a key of {len(text)} characters"
         raise UsageError("which encoding?", why, f"--encoding {encoding}, or --encoding text")
     if not is_bare:
-        why = "the file is text with a line end, blanks or a byte-order mark, which may not belong to the key"
-        raise UsageError("which encoding?", why, "--encoding text for the line alone, or --encoding raw for every byte")
+        why = "the file is text with a newline, spaces or a byte-order mark, which may not be part of the key"
+        raise UsageError("which encoding?", why, "--encoding text to strip them, or --encoding raw to use every byte")
     return data

@@ -29,7 +29,7 @@ def key_on_token(public: bytes, sign: Sign) -> SigningKeyOnToken:
     if isinstance(loaded, ed25519.Ed25519PublicKey):
         return _EdwardsKey(loaded, sign)
     raise UsageError(
-        "cannot make a certificate for this key",
+        "cannot create a certificate for this key",
         f"its type is {type(loaded).__name__}",
         "use an RSA, EC or Ed25519 key",
     )

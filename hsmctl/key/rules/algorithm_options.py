@@ -36,11 +36,9 @@ class SignatureOptions:
         """
         how = signing_method(key, self.algorithm, self.digest)
         if self.der and how.algorithm != "ecdsa":
-            raise UsageError(
-                "--der", f"it is only for ECDSA signatures, and this key uses {how.algorithm}", "leave it out"
-            )
+            raise UsageError("--der", f"it is only for ECDSA signatures, and this key uses {how.algorithm}", "omit it")
         if self.prehashed and how.token_hashes:
-            raise UsageError("--prehashed", f"{how.algorithm} needs the data, not its digest", "leave it out")
+            raise UsageError("--prehashed", f"{how.algorithm} needs the data, not its digest", "omit it")
         only_for(("rsa-pss",), how.algorithm, {"--salt-length": self.salt, "--mgf-hash": self.mgf})
         if how.algorithm != "rsa-pss":
             return how
@@ -107,7 +105,7 @@ def only_for(algorithms: tuple[str, ...], chosen: str, options: Mapping[str, obj
     for option, value in options.items():
         if value and chosen not in algorithms:
             why = f"it is only for {', '.join(algorithms)}, not for {chosen}"
-            raise UsageError(option, why, "leave it out, or choose that algorithm")
+            raise UsageError(option, why, "omit it, or choose that algorithm")
 
 
 def check_key_type(key: Key, algorithm: str) -> None:

@@ -75,8 +75,8 @@ def _was_outside_hsm(key: Key) -> RuleCheckResult:
 
 _ORIGIN = {
     "local": "was not created on the HSM",
-    "always_sensitive": "was not always sensitive",
-    "never_extractable": "was extractable before",
+    "always_sensitive": "has not always been sensitive",
+    "never_extractable": "was once extractable",
 }
 
 

@@ -84,22 +84,27 @@ def check_direction(
     return (
         Precondition(
             what=f"from {_description(source, here.facts)} to {_description(target, facts)}",
+            problem="the source and the target are the same",
             holds=not same,
             why="both names mean the same token" if same else "",
             fix="name two different tokens",
         ),
         Precondition(
-            what="keys of an HSM are not copied to software tokens or to a lab",
+            what="HSM keys are not copied to a software token or a lab",
+            problem="HSM keys cannot be copied to a software token or a lab",
             holds=not (guarded and soft),
             why=f"{target.replica.name} is {'a lab' if target.lab else 'a software token'}" if soft else "",
             fix="copy to another HSM; for test keys: hsmctl key generate",
         ),
         Precondition(
             what=f"the context identifies {target.replica.name}",
+            problem=f"cannot confirm the identity of {target.replica.name}",
             holds=bool(pinned),
             why=_identified_by(target, facts),
             fix=toml_hint(
-                "if it is the right token, add this to its entry", f'serial = "{facts.serial}"', table="tokens"
+                "if this is the right token, add its serial number to the configuration",
+                f'serial = "{facts.serial}"',
+                table="tokens",
             ),
         ),
     )
@@ -115,7 +120,7 @@ def _identified_by(target: CopyEnd, facts: TokenFacts) -> str:
     if target.cluster_id is not None:
         return f"by its cluster {target.cluster_id}"
     if not target.serial:
-        return "its entry has no serial number"
+        return "no serial number is configured for it"
     return f"serial {facts.serial}" + ("" if target.serial == facts.serial else f", not {target.serial}")
 
 
@@ -127,16 +132,37 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
         if key.identity in taken:
             why = "the target already has an object with this class, id and label"
             found.append(
-                Precondition(what=f"{uri_of(key.identity)} does not exist on the target", holds=False, why=why)
+                Precondition(
+                    what=f"{uri_of(key.identity)} does not exist on the target",
+                    problem=f"cannot copy {key.identity}",
+                    holds=False,
+                    why=why,
+                )
             )
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:
             why = "it is not extractable"
-            found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, fix=_ANEW))
+            found.append(
+                Precondition(
+                    what=f"{key.identity} can be copied",
+                    problem=f"cannot copy {key.identity}",
+                    holds=False,
+                    why=why,
+                    fix=_ANEW,
+                )
+            )
         elif "wrap_with_trusted" in key.attributes:
             why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
-            found.append(Precondition(what=f"{key.identity} can be copied", holds=False, why=why, fix=_BY_HAND))
+            found.append(
+                Precondition(
+                    what=f"{key.identity} can be copied",
+                    problem=f"cannot copy {key.identity}",
+                    holds=False,
+                    why=why,
+                    fix=_BY_HAND,
+                )
+            )
     return tuple(found)
 
 
@@ -154,13 +180,15 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
         what = f"{key.identity} can be copied"
         if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
             why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
-            yield Precondition(what=what, holds=False, why=why, fix="use the token's own tool")
+            yield Precondition(
+                what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix="use the token's own tool"
+            )
         elif named[key.identity] > 1:
             why, fix = (
                 "another object has the same class, id and label",
                 f"hsmctl key rename {shell_word(uri(key))} NEW",
             )
-            yield Precondition(what=what, holds=False, why=why, fix=fix)
+            yield Precondition(what=what, problem=f"cannot copy {key.identity}", holds=False, why=why, fix=fix)
 
 
 def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iterator[Precondition]:
@@ -169,7 +197,13 @@ def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iter
         if target and (key.key_type in _TYPES or key.identity.object_class is ObjectClass.CERTIFICATE):
             limit = target.storing(copy_template(key, to_cloudhsm=True), key.bits, key.curve)
             if limit:
-                yield Precondition(what=f"{key.identity} can be copied", holds=False, why=limit.why, fix=limit.fix)
+                yield Precondition(
+                    what=f"{key.identity} can be copied",
+                    problem=f"cannot copy {key.identity}",
+                    holds=False,
+                    why=limit.why,
+                    fix=limit.fix,
+                )
 
 
 def copy_template(listed: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:

@@ -54,7 +54,7 @@ def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOp
     if object_class is not ObjectClass.PUBLIC:
         uses |= {"private": True, "sensitive": True, "extractable": wanted.extractable}
     elif wanted.extractable:
-        raise UsageError("--extractable", "a public key can always be exported", "leave it out")
+        raise UsageError("--extractable", "a public key can always be exported", "omit it")
     return {**uses, **told, "label": wanted.label, "id": wanted.key_id}
 
 

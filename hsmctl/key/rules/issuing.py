@@ -35,7 +35,7 @@ class CertificateOrder:
 
     def __post_init__(self) -> None:
         if self.path_length and self.profile is not CertificateProfile.CA:
-            raise UsageError("--path-length", "it is only for CA certificates", "leave it out, or add --for ca")
+            raise UsageError("--path-length", "it is only for CA certificates", "omit it, or add --for ca")
 
     def expiry(self, now: datetime, ca_expiry: datetime) -> datetime:
         """The end of the certificate, which is never after that of its CA.

@@ -21,12 +21,12 @@ from hsmctl.token.rules.key import PAIRED, Identity, Key, ObjectClass, text
 _SIGNS, _REST = timedelta(days=3 * 365), timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
 _UNKNOWN = Doubt(
-    "its age is unknown: this machine has no record of it, and tokens store no date",
-    "hsmctl key rotate KEY --label NEW creates a key with a known age",
+    "the key's age is unknown (tokens store no creation date, and this machine has no record)",
+    "to get a key of known age: hsmctl key rotate KEY --label NEW",
 )
 _TOO_SHORT = Doubt(
-    "its age is unknown: it was first seen less than one cryptoperiod ago",
-    "hsmctl key rotate KEY --label NEW creates a key with a known age",
+    "the key's age is unknown (first seen less than one cryptoperiod ago)",
+    "to get a key of known age: hsmctl key rotate KEY --label NEW",
 )
 _SHARED = Doubt("several keys have the same class, id and label", "hsmctl key rename KEY NEW")
 
@@ -83,12 +83,12 @@ def journal_origins(
             begun[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
         elif kind == "key-generated" and label in begun:
             identity, at = begun.pop(label)
-            known.setdefault(identity, KeyOrigin(at=at, made=True, source=f"hsmctl made it on {at:%Y-%m-%d}"))
+            known.setdefault(identity, KeyOrigin(at=at, made=True, source=f"created by hsmctl on {at:%Y-%m-%d}"))
         elif kind == "key-import" and record.get("on") in replica_names:
             at = datetime.fromisoformat(str(record["at"]))
             known.setdefault(
                 _identity(record),
-                KeyOrigin(at=at, made=False, imported=True, source=f"hsmctl imported it on {at:%Y-%m-%d}"),
+                KeyOrigin(at=at, made=False, imported=True, source=f"imported by hsmctl on {at:%Y-%m-%d}"),
             )
         elif kind == "key-deleted" and record.get("on") in replica_names:
             known.pop(_identity(record), None)
@@ -101,7 +101,7 @@ def journal_origins(
 def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyOrigin]:
     """Minimum ages, from the first check that listed each key."""
     return {
-        identity: KeyOrigin(at=at, made=False, source=f"hsmctl first saw it on {at:%Y-%m-%d}")
+        identity: KeyOrigin(at=at, made=False, source=f"first seen by hsmctl on {at:%Y-%m-%d}")
         for identity, at in sightings.items()
     }
 

@@ -21,7 +21,7 @@ from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
 _LEAVING = ("KY-01", "KY-03")
 _Seen = tuple[Rule, Key, Broken | Doubt]
-_NOT_ASKED = Doubt("it was not asked for", "hsmctl key lint")
+_NOT_ASKED = Doubt("the rule was not selected", "hsmctl key lint")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -91,13 +91,19 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
             why, fix = f"it differs between the HSMs of {source.cluster_id}", f"hsmctl sync check {source.cluster_id}"
         elif copy and (other := differences(key, copy)):
             why = f"{clone.cluster_id} has it with different {', '.join(other)}"
-            fix = "change it on one of the clusters; hsmctl replaces no key"
+            fix = "change it on one of the clusters; hsmctl never overwrites a key"
         elif not copy and _name(key) in own:
             why = f"{clone.cluster_id} has another key with its class, id and label"
             fix = f"hsmctl key rename {shell_word(key.label)} NEW --cluster {source.cluster_id}"
         else:
             continue
-        found[key.reference] = Precondition(what=f"{key_name(key)} can be replicated", holds=False, why=why, fix=fix)
+        found[key.reference] = Precondition(
+            what=f"{key_name(key)} can be replicated",
+            problem=f"cannot replicate {key_name(key)}",
+            holds=False,
+            why=why,
+            fix=fix,
+        )
     return found
 
 
@@ -111,6 +117,7 @@ def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Pr
     related = bool(certificate) and certificate == clone.cluster.certificates.cluster
     yield Precondition(
         what=f"{clone.cluster_id} and {source.cluster_id} are clones",
+        problem=f"{clone.cluster_id} is not a clone of {source.cluster_id}",
         holds=related,
         why=f"they have {'the same cluster certificate' if related else 'different cluster certificates'}",
         fix="between unrelated clusters, copy extractable keys without --replicate",
@@ -124,6 +131,7 @@ def check_reached(content: ClusterContent) -> Precondition:
     ready = cluster.state is ClusterState.ACTIVE
     return Precondition(
         what=f"{content.host} reaches every HSM of {cluster.cluster_id}",
+        problem=f"{content.host} does not reach every HSM of {cluster.cluster_id}",
         holds=ready and content.connected >= active,
         why=connected_hsms(content.connected, active) if ready else f"it is {cluster.state}",
         fix=f"hsmctl client check {shell_word(content.host)}" if ready else next_command(cluster),
@@ -138,8 +146,9 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
         if user is None or user.role != Role.CRYPTO_USER or user.coverage != FULL or (holder is source and _torn(user)):
             yield Precondition(
                 what=f"{name} is a crypto user on every HSM of {holder.cluster_id}",
+                problem=f"{name} is not a crypto user on every HSM of {holder.cluster_id}",
                 holds=False,
-                why=(", ".join(user.troubles) or f"its role is {user.role}") if user else "there is no such user",
+                why=(user.problems or f"its role is {user.role}") if user else "there is no such user",
                 fix=f"hsmctl {_in_region(holder, source)}user list {holder.cluster_id}",
             )
     missing = [name for name in needed if name not in clone.users]
@@ -148,8 +157,11 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
         create = f"hsmctl {_in_region(clone, source)}user create {missing[0]} --cluster {clone.cluster_id}"
         yield Precondition(
             what=f"users can be replicated to {clone.cluster_id}",
+            problem=f"cannot replicate users to {clone.cluster_id}",
             holds=False,
-            why=f"it is {_FIRST_TYPE}" if older else "its users need quorum approval, which user replicate cannot take",
+            why=f"it is {_FIRST_TYPE}"
+            if older
+            else "user changes there require quorum approval, which user replicate does not support",
             fix=create if older else f"{create} --bundle approve.json",
         )
 
@@ -168,6 +180,12 @@ def check_admin(name: str, content: ClusterContent) -> Precondition:
     if admin is None or admin.role != Role.ADMIN:
         why = "there is no such admin"
     else:
-        why = ", ".join(admin.troubles) or ("it uses MFA, which --replicate does not support" if admin.mfa else "")
+        why = admin.problems or ("it uses MFA, which --replicate does not support" if admin.mfa else "")
     what = f"{name} can log in to {content.cluster_id}"
-    return Precondition(what=what, holds=not why, why=why, fix="choose another admin with --admin NAME")
+    return Precondition(
+        what=what,
+        problem=f"{name} cannot log in to {content.cluster_id}",
+        holds=not why,
+        why=why,
+        fix="choose another admin with --admin NAME",
+    )

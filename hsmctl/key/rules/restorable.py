@@ -18,16 +18,16 @@ def backup_warnings(
     """What the plan of a deletion says about the latest backup."""
     ready = {backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created}
     if not ready:
-        yield "no backup is READY: the key cannot be restored. Backups that failed a drill do not count"
+        yield "the key cannot be restored: there is no READY backup (backups that failed a drill are not counted)"
         return
     taken = max(ready)
     name = f"{ready[taken].backup_id} of {taken:%Y-%m-%d %H:%M} UTC"
     held = [(key, _is_in_backup(_origin(key, origins), taken)) for key in keys]
     newer, unknown = ([key for key, answer in held if answer is wanted] for wanted in (False, None))
     if newer:
-        yield f"no backup can restore {_names(newer)}: the latest, {name}, is older. AWS takes one every day"
+        yield f"no backup contains {_names(newer)}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
     if len(newer) < len(keys):
-        doubt = f" It may be older than {_names(unknown)}, whose age is not known here." if unknown else ""
+        doubt = f" It may predate {_names(unknown)}, whose age is unknown." if unknown else ""
         yield (
             f"latest backup: {name}, which {_expiry(ready[taken], taken, retention_days)}.{doubt} To restore a key,"
             " create a cluster from the backup (CreateCluster --source-backup-id)"

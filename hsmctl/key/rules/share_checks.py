@@ -50,12 +50,12 @@ def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]
 
 def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
     """Whether keys can be shared with a user."""
-    what = f"{user.name} is another crypto user"
+    what, problem = f"{user.name} is another crypto user", f"cannot change sharing with {user.name}"
     if user.role != Role.CRYPTO_USER or user.name == owner:
         why = "it is the user of this context" if user.name == owner else f"its role is {user.role}"
-        return _failed(what, why, "hsmctl user list")
+        return _failed(what, problem, why, "hsmctl user list")
     if shared and user.coverage != FULL:
-        return _failed(what, "it is missing on some HSM", f"hsmctl user repair {user.name}")
+        return _failed(what, problem, "it is missing on at least one HSM", f"hsmctl user repair {user.name}")
     return Precondition(what=what, holds=True, grade=Grade.REPORTED)
 
 
@@ -64,11 +64,26 @@ def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Seque
     name = key.label or key.reference
     if owner not in key.owners:
         why = f"it belongs to {', '.join(key.owners) or 'another user'}"
-        yield _failed(f"{owner} owns {name}", why, "run it in a context with the owner's login")
+        yield _failed(
+            f"{owner} owns {name}",
+            f"{owner} does not own {name}",
+            why,
+            "run the command in a context that logs in as the owner",
+        )
     if key.coverage != FULL:
-        yield _failed(f"every HSM has {name}", f"its coverage is {key.coverage}", "hsmctl sync check --via login")
+        yield _failed(
+            f"every HSM has {name}",
+            f"{name} is not on every HSM",
+            f"its coverage is {key.coverage}",
+            "hsmctl sync check --via login",
+        )
     if key.manage_quorum is None:
-        yield _failed(f"the quorum of {name} is known", "the HSMs disagree", "hsmctl sync check --via login")
+        yield _failed(
+            f"the quorum of {name} is known",
+            f"the quorum of {name} is unknown",
+            "the HSMs disagree",
+            "hsmctl sync check --via login",
+        )
     elif not all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users):
         yield from _quorum_checks(key, name, wanted, users)
 
@@ -80,19 +95,25 @@ def _quorum_checks(
     most, left = max(needed, approvals(key.use_quorum or 0)), [each for each in able if each not in wanted.users]
     register = "hsmctl quorum register USER --key FILE"
     if len(able) < needed:
-        why = f"{name} needs {needed} approvals; of its users, these are registered: {', '.join(able) or 'none'}"
-        yield _failed(f"{name} has enough approvers", why, register)
+        why = f"{name} needs {needed} approvals; its registered approvers: {', '.join(able) or 'none'}"
+        yield _failed(f"{name} has enough approvers", "too few approvers", why, register)
     elif not wanted.shared and len(left) < most:
         why = f"it needs {most} approvals, and {counted(len(left), 'approver')} would remain"
-        yield _failed(f"{name} keeps enough approvers", why, f"first share it with another approver: {register}")
+        yield _failed(
+            f"{name} keeps enough approvers",
+            f"{name} would have too few approvers",
+            why,
+            f"first share it with another approver: {register}",
+        )
     if needed:
         yield Precondition(
             what=f"a bundle file for the {needed} approvals of {name} is given",
+            problem=f"{name} needs {needed} approvals, but no bundle file was given",
             holds=bool(wanted.bundle),
-            why=wanted.bundle or f"its manage quorum is {needed}, and no bundle file is given",
+            why=wanted.bundle or f"its manage quorum is {needed}",
             fix="add --bundle FILE; approvers sign with: hsmctl quorum sign FILE",
         )
 
 
-def _failed(what: str, why: str, fix: str) -> Precondition:
-    return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix)
+def _failed(what: str, problem: str, why: str, fix: str) -> Precondition:
+    return Precondition(what=what, problem=problem, holds=False, grade=Grade.REPORTED, why=why, fix=fix)

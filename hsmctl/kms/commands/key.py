@@ -68,7 +68,7 @@ def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:
         Column(title="STATE", cell=lambda row: f"{row.mark.glyph} {row.state}"),
         Column(title="STORE", cell=lambda row: row.store or "(imported)", shrinks=True),
         Column(title="IN CLUSTER", cell=lambda row: row.backing or ""),
-        Column(title="ENDS", cell=lambda row: row.ends),
+        Column(title="DELETION DATE", cell=lambda row: row.ends),
         Column(title="ID", cell=lambda row: row.key_id, wide=True),
         Column(title="REFERENCE", cell=lambda row: row.reference or "", wide=True),
         Column(title="TYPE", cell=lambda row: row.key.spec if row.key else "", wide=True),
@@ -90,7 +90,7 @@ def _usage_lines(found: KmsKeyUsage, page: Page) -> Iterator[str]:
         Column(title="LAST", cell=lambda row: instant(row.last)),
     )
     number = len({row.who for row in found.callers})
-    seen = f"{number} since {instant(found.since)}; CloudTrail is some minutes late" if found.since else "UNKNOWN"
+    seen = f"{number} since {instant(found.since)}; CloudTrail can lag by several minutes" if found.since else "UNKNOWN"
     last = str(found.last_use or "UNKNOWN")
     yield from details([("key", found.key.arn), ("state", found.key.state), ("last use", last), ("callers", seen)])
     if found.callers:
@@ -103,7 +103,7 @@ LIST: View[KmsKeyList] = View(
     lines=_list_lines,
     names=lambda found: [entry.key_id for entry in found.entries if entry.key],
     items=lambda found: found.entries,
-    nothing="no KMS keys of key stores or with imported material were found",
+    nothing="no KMS keys in CloudHSM key stores or with imported key material",
 )
 USAGE: View[KmsKeyUsage] = View(
     schema="kms.key.usage@1",

@@ -95,9 +95,7 @@ def import_key(
     so KMS and the HSM cannot decrypt each other's data, even with the same key.
     """
     if into is not None and (purpose or new != NewKmsKey()):
-        raise UsageError(
-            "--into", "--for, --alias, --description, --policy and --tag are for new keys", "leave them out"
-        )
+        raise UsageError("--into", "--for, --alias, --description, --policy and --tag are for new keys", "omit them")
     use, name, end = session.connection.use, choice.key_name(key), _expiry(expires, session.connection.clock.now())
 
     def plan() -> Plan:
@@ -170,7 +168,7 @@ def _policy(path: Path) -> str:
     except (ValueError, RecursionError) as error:
         raise UsageError(f"key policy {path}", f"it is not JSON: {error}", "correct the file") from error
     if not isinstance(document, dict) or "Statement" not in document:
-        raise UsageError(f"key policy {path}", "it has no Statement", "name a file with a policy")
+        raise UsageError(f"key policy {path}", "the policy has no Statement element", "name a file with a policy")
     return json.dumps(document)
 
 

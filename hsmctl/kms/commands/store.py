@@ -23,7 +23,7 @@ from hsmctl.kms.rules.store import FAILED, cause, next_command, store_mark
 from hsmctl.kms.store_checks import StoreChecks
 
 _MARKS = {"met": Mark.REPORTED, "not met": Mark.BAD, "unknown": Mark.UNREADABLE}
-_NOT_CHECKED = "not checked: the password of kmsuser, other logins as kmsuser, whether it ever had MFA"
+_NOT_CHECKED = "Not checked: the password of kmsuser, other logins as kmsuser, and whether it ever had MFA"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +54,8 @@ class RequirementRow:
     grade: str
     why: str | None
     fix: str | None
+    problem: str | None = None
+    """What is wrong; null if it is met."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,8 +138,10 @@ def _row(store: KeyStore) -> KeyStoreRow:
 
 def _requirement(each: Precondition) -> RequirementRow:
     result = "met" if each.holds else "unknown" if each.unknown else "not met"
-    fix = None if each.holds else each.fix
-    return RequirementRow(what=each.what, result=result, grade=each.grade, why=each.why or None, fix=fix)
+    fix, problem = (None, None) if each.holds else (each.fix, each.refusal)
+    return RequirementRow(
+        what=each.what, result=result, grade=each.grade, why=each.why or None, fix=fix, problem=problem
+    )
 
 
 def _code(rows: Sequence[RequirementRow]) -> ExitCode:
@@ -162,17 +166,23 @@ def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:
             yield from ("", f"{row.name}: {cause(row.error)}", f"  fix: {row.next}")
 
 
-def _show_lines(shown: KeyStoreShown, _: Page) -> list[str]:
+def _show_lines(shown: KeyStoreShown, page: Page) -> list[str]:
     row = shown.store
     names = {"key store": row.name, "id": row.store_id, "cluster": row.cluster_id, "state": _state(row)}
     failure = {"error": row.error, "cause": row.cause, "repair": row.repair, "next": row.next}
     pairs = [(name, value or "") for name, value in (names | failure).items()]
-    return [*details(pairs), "", *_requirement_lines(shown.requirements)]
+    return [*details(pairs), "", *_requirement_lines(shown.requirements, page)]
 
 
-def _requirement_lines(rows: Sequence[RequirementRow]) -> Iterator[str]:
-    for row in rows:
-        yield f"{_MARKS[row.result].glyph} {row.what} ({row.grade if row.result == 'met' else row.result})"
+def _requirement_lines(rows: Sequence[RequirementRow], page: Page) -> Iterator[str]:
+    """The requirements that are not met; `-o wide` lists all, with how each is known."""
+    met = sum(row.result == "met" for row in rows)
+    if met == len(rows):
+        yield f"{_MARKS['met'].glyph} All {met} KMS requirements passed (-o wide lists them)"
+    else:
+        yield f"{met} of {len(rows)} KMS requirements passed"
+    for row in rows if page.wide else (row for row in rows if row.problem):
+        yield f"{_MARKS[row.result].glyph} {row.problem or row.what}" + (f" [{row.grade}]" if page.wide else "")
         yield from (f"    {line}" for line in (row.why, row.fix and f"fix: {row.fix}") if line)
     yield _NOT_CHECKED
 
@@ -183,7 +193,7 @@ LIST: View[tuple[KeyStoreRow, ...]] = View(
     lines=_list_lines,
     names=lambda rows: [row.store_id for row in rows],
     items=lambda rows: rows,
-    nothing="no key store uses a cluster; hsmctl kms store preflight checks whether one can",
+    nothing="no CloudHSM key stores; to check whether a cluster can back one, run hsmctl kms store preflight",
 )
 SHOW: View[KeyStoreShown] = View(
     schema="kms.store.show@1", document=KeyStoreShown, lines=_show_lines, names=lambda shown: [shown.store.store_id]
@@ -191,7 +201,7 @@ SHOW: View[KeyStoreShown] = View(
 PREFLIGHT: View[StorePreflight] = View(
     schema="kms.store.preflight@1",
     document=StorePreflight,
-    lines=lambda shown, _: _requirement_lines(shown.requirements),
+    lines=lambda shown, page: _requirement_lines(shown.requirements, page),
     names=lambda shown: [shown.cluster_id],
     items=lambda shown: shown.requirements,
 )

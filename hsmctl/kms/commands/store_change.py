@@ -103,7 +103,7 @@ def repair(
     what needs your decision, such as a new HSM or cluster, the commands are printed.
     """
     if new_password and ask_password:
-        raise UsageError("--new-password and --ask-password", "they exclude each other", "give only one")
+        raise UsageError("--new-password and --ask-password", "they are mutually exclusive", "give only one")
     password = KmsPassword.NEW if new_password else KmsPassword.ASK if ask_password else None
 
     def plan() -> Plan:

@@ -51,7 +51,7 @@ def key_usage(key: Key, purpose: str | None) -> str:
     permitted = [each for each in possible if USAGES[each][1] in key.attributes] or possible
     chosen = [purpose] if purpose else permitted
     if len(chosen) > 1 or chosen[0] not in possible:
-        why = f"in KMS, {key.algorithm} keys have exactly one: {' or '.join(possible)}"
+        why = f"a KMS {key.algorithm} key has exactly one purpose: {' or '.join(possible)}"
         raise UsageError(f"purpose of {key.identity}", why, f"--for {possible[0]}")
     return USAGES[chosen[0]][0]
 
@@ -69,7 +69,7 @@ def can_be_wrapped(key: Key) -> Precondition:
     if "extractable" not in key.attributes:
         why = "it is not extractable"
     elif "wrap_with_trusted" in key.attributes:
-        why = "only a trusted key may wrap it, and the key of KMS is not trusted"
+        why = "only a trusted key may wrap it, and the KMS wrapping key is not trusted"
     return Precondition(
         what=f"{key.identity} can be wrapped",
         problem=f"{key.identity} cannot be wrapped",

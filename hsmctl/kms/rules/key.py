@@ -95,6 +95,6 @@ def alias_name(text: str) -> str:
     """
     alias = f"alias/{text.removeprefix('alias/')}"
     if not _ALIAS.fullmatch(alias):
-        why = "it has 1 to 250 letters, digits, '/', '_' and '-', and does not begin with aws/"
+        why = "it must have 1 to 250 letters, digits, '/', '_' and '-', and must not begin with aws/"
         raise UsageError(f"invalid alias '{text}'", why, "for example alias/orders; see hsmctl kms key list")
     return alias

@@ -108,8 +108,10 @@ def compared(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) 
     return replace(
         entry,
         backing=Backing.MISSING,
-        problem="the cluster has no key with its ARN as label; without it, its data cannot be decrypted",
-        fix="restore a backup that has it to a new cluster, then hsmctl kms store repair --to-cluster ID",
+        problem=(
+            "its backing key is missing from the cluster (no key has its ARN as label), so its data cannot be decrypted"
+        ),
+        fix="restore a backup that contains it to a new cluster, then run hsmctl kms store repair --to-cluster ID",
     )
 
 

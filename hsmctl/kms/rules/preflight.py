@@ -52,18 +52,34 @@ def cluster_requirements(facts: StoreFacts, zones: int) -> tuple[Precondition, .
     cluster = facts.cluster
     state = "" if cluster.state is ClusterState.ACTIVE else f"it is {cluster.state}"
     return (
-        _requirement(f"{cluster.cluster_id} is active", state, next_command(cluster)),
+        _requirement(
+            f"{cluster.cluster_id} is active", f"{cluster.cluster_id} is not active", state, next_command(cluster)
+        ),
         hsms_in_zones(cluster, zones),
-        _judged("the cluster's subnets exist", facts.subnets, lambda found: _deleted(cluster, found), _OTHER_SUBNETS),
-        _judged("each subnet has a free IP address", facts.subnets, _full, f"free one, or {_OTHER_SUBNETS}"),
         _judged(
-            "the cluster has private subnets in two zones",
+            "the cluster's subnets exist",
+            "a subnet of the cluster is missing",
+            facts.subnets,
+            lambda found: _deleted(cluster, found),
+            _OTHER_SUBNETS,
+        ),
+        _judged(
+            "each subnet has a free IP address",
+            "a subnet has no free IP address",
+            facts.subnets,
+            _full,
+            f"free one, or {_OTHER_SUBNETS}",
+        ),
+        _judged(
+            "the cluster has private subnets in two AZs",
+            "KMS needs private subnets in two AZs",
             facts.public_subnets,
             lambda public: _too_few_private(cluster, public),
             _OTHER_SUBNETS,
         ),
         _judged(
             "the cluster's security group allows TCP 2223-2225 in and out",
+            "the cluster's security group blocks TCP 2223-2225",
             facts.group,
             _closed,
             f"allow TCP 2223-2225 in {cluster.security_group}, with the group itself as source and destination",
@@ -75,15 +91,26 @@ def cluster_requirements(facts: StoreFacts, zones: int) -> tuple[Precondition, .
 def hsms_in_zones(cluster: Cluster, zones: int) -> Precondition:
     """Whether this many zones have an ACTIVE HSM: two to create a key store or a key, one for everything else."""
     found = len({hsm.zone for hsm in cluster.active_hsms})
-    what = "the cluster has an ACTIVE HSM" if zones == 1 else "the cluster has ACTIVE HSMs in two zones"
-    wrong = "" if found >= zones else f"it has {counted(len(cluster.active_hsms), 'HSM')} in {counted(found, 'zone')}"
-    return _requirement(what, wrong, f"hsmctl hsm add {cluster.cluster_id}")
+    what = "the cluster has an ACTIVE HSM" if zones == 1 else "the cluster has ACTIVE HSMs in two AZs"
+    wrong = "" if found >= zones else f"it has {counted(len(cluster.active_hsms), 'HSM')} in {counted(found, 'AZ')}"
+    return _requirement(
+        what,
+        "the cluster has no ACTIVE HSM" if zones == 1 else "KMS needs ACTIVE HSMs in two AZs",
+        wrong,
+        f"hsmctl hsm add {cluster.cluster_id}",
+    )
 
 
 def user_suits(facts: StoreFacts) -> Precondition:
     """Whether kmsuser has nothing that a new password would not repair."""
     fix = f"hsmctl user delete {KMS_USER}; hsmctl creates it again"
-    return _judged(f"{KMS_USER} has no admin role and no MFA", facts.users, lambda found: _unsuitable(found.user), fix)
+    return _judged(
+        f"{KMS_USER} has no admin role and no MFA",
+        f"KMS cannot use {KMS_USER}",
+        facts.users,
+        lambda found: _unsuitable(found.user),
+        fix,
+    )
 
 
 def user_can_log_in(facts: StoreFacts, fix: str) -> Precondition:
@@ -92,10 +119,10 @@ def user_can_log_in(facts: StoreFacts, fix: str) -> Precondition:
     if isinstance(facts.users, Failed):
         return _unknown(what, str(facts.users.error), facts.users.error.hint)
     found = facts.users.value
-    wrong = ", ".join(found.user.troubles) if found.user else "it does not exist"
+    wrong = found.user.problems if found.user else "it does not exist"
     if not wrong and found.connected < active:
         return _unknown(what, f"the client host is connected to {found.connected} of {active} HSMs", "hsmctl net probe")
-    return _requirement(what, wrong, fix)
+    return _requirement(what, f"{KMS_USER} cannot log in on every HSM", wrong, fix)
 
 
 def account_requirements(
@@ -107,9 +134,24 @@ def account_requirements(
     region = f"{cluster.region} has none" if cluster.region.startswith(_WITHOUT_STORES) else ""
     many = f"it has {len(stores)}" if len(stores) >= MOST_STORES else ""
     return (
-        _requirement("KMS has CloudHSM key stores in this region", region, "hsmctl kms choose"),
-        _requirement(f"the region has fewer than {MOST_STORES} key stores", many, "hsmctl kms store list"),
-        _requirement("no key store uses this cluster or a clone of it", using, "use that key store, or a new cluster"),
+        _requirement(
+            "KMS supports CloudHSM key stores in this region",
+            "CloudHSM key stores are not available",
+            region,
+            "hsmctl kms choose",
+        ),
+        _requirement(
+            f"the region has fewer than {MOST_STORES} key stores",
+            "the region has reached its limit of key stores",
+            many,
+            "hsmctl kms store list",
+        ),
+        _requirement(
+            "no key store uses this cluster or a clone of it",
+            "a key store already uses this cluster or a clone of it",
+            using,
+            "use that key store, or a new cluster",
+        ),
     )
 
 
@@ -119,18 +161,18 @@ def same_history(cluster: Cluster, other: Cluster) -> bool:
     return bool(ours) and ours == theirs
 
 
-def _requirement(what: str, wrong: str, fix: str) -> Precondition:
-    return Precondition(what=what, holds=not wrong, why=wrong, fix=fix)
+def _requirement(what: str, problem: str, wrong: str, fix: str) -> Precondition:
+    return Precondition(what=what, problem=problem, holds=not wrong, why=wrong, fix=fix)
 
 
 def _unknown(what: str, why: str, fix: str) -> Precondition:
-    return replace(_requirement(what, why, fix), unknown=True)
+    return replace(_requirement(what, "", why, fix), unknown=True)
 
 
-def _judged(what: str, fact: Outcome[T], wrong: Callable[[T], str], fix: str) -> Precondition:
+def _judged(what: str, problem: str, fact: Outcome[T], wrong: Callable[[T], str], fix: str) -> Precondition:
     if isinstance(fact, Failed):
         return _unknown(what, str(fact.error), fact.error.hint)
-    return _requirement(what, wrong(fact.value), fix)
+    return _requirement(what, problem, wrong(fact.value), fix)
 
 
 def _deleted(cluster: Cluster, subnets: Sequence[ClusterSubnet]) -> str:
@@ -153,7 +195,7 @@ def _closed(group: SecurityGroup | None) -> str:
         return "the group was deleted"
     directions = {"inbound": group.ingress, "outbound": group.egress}
     lacking = [name for name, rules in directions.items() if not all(_allows(rules, group, port) for port in _PORTS)]
-    return f"no {' and no '.join(lacking)} rule for the group itself" if lacking else ""
+    return f"no {' and no '.join(lacking)} rule references the group itself" if lacking else ""
 
 
 def _allows(rules: Sequence[Permission], group: SecurityGroup, port: int) -> bool:
@@ -167,7 +209,7 @@ def _no_mtls(users: Outcome[KmsUserFacts]) -> Precondition:
         return _unknown(what, str(users.error), users.error.hint)
     if users.value.may_enforce_mtls:
         return _unknown(what, "the client host has a client certificate, and only an admin can read the setting", fix)
-    return replace(_requirement(what, "", fix), grade=Grade.INFERRED)
+    return replace(_requirement(what, "", "", fix), grade=Grade.INFERRED)
 
 
 def _unsuitable(user: HsmUser | None) -> str:

@@ -100,11 +100,11 @@ def choose_store(stores: Sequence[KeyStore], name: str | None) -> KeyStore:
 def check_store_name(name: str) -> None:
     """Raise UsageError unless this can be the name of a key store."""
     if not (name.strip() and name.isprintable() and len(name) <= 256):
-        raise UsageError("invalid name of a key store", "it has 1 to 256 printable characters", "choose another name")
+        raise UsageError("invalid key store name", "it must have 1 to 256 printable characters", "choose another name")
 
 
 def check_kms_password(password: str) -> None:
     """Raise UsageError unless both KMS and CloudHSM accept this password."""
     if not re.fullmatch(r"[A-Za-z0-9]{8,32}", password):
         why = "KMS needs 8 to 32 letters and digits"
-        raise UsageError("password of kmsuser", why, "try again, or let hsmctl set one: leave out --ask-password")
+        raise UsageError("password of kmsuser", why, "try again, or omit --ask-password to let hsmctl set one")

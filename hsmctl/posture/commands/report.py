@@ -188,19 +188,19 @@ def _written_lines(shown: PostureReportWritten, _: Page) -> Iterator[str]:
     yield f"wrote {shown.file}: {shown.says}"
     if shown.signature:
         yield f"  signature {shown.signature}, key {shown.public_key}"
-        yield f"  tell the recipient the fingerprint of the key in another way: SHA-256 {shown.key_sha256}"
+        yield f"  send the key's fingerprint to the recipient over a separate channel: SHA-256 {shown.key_sha256}"
 
 
 def _verdict(shown: PostureReportVerified) -> str:
     if shown.valid:
-        return f"{shown.file} is as it was signed"
-    return f"{shown.file} is not what was signed: it was changed, or signed with another key"
+        return f"{shown.file} has a valid signature"
+    return f"{shown.file} has an invalid signature: it was modified, or signed with a different key"
 
 
 def _verified_lines(shown: PostureReportVerified, _: Page) -> Iterator[str]:
     yield f"{(Mark.PROVED if shown.valid else Mark.BAD).glyph} {_verdict(shown)}"
     if shown.key_came_along:
-        yield f"  the key came with the report: compare its SHA-256 with the signer's: {shown.key_sha256}"
+        yield f"  the key came with the report, so confirm its SHA-256 with the signer: {shown.key_sha256}"
 
 
 def _verified_check(shown: PostureReportVerified) -> Check:

@@ -91,7 +91,11 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
     before = read_snapshot(old or _stored_baseline(session))
     after = read_snapshot(new) if new else posture_checks(session).snapshot(PostureOptions(seconds=deadline))
     if (before.account, before.region) != (after.account, after.region):
-        raise UsageError("these snapshots", "they are of different accounts or regions", "compare two of the same")
+        raise UsageError(
+            "these snapshots",
+            "they are from different accounts or regions",
+            "compare two snapshots of the same account and region",
+        )
     changes, unread = differences(before, after), tuple[str, ...]()
     if changes and new is None:
         who, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
@@ -142,7 +146,7 @@ def _snapshot_lines(found: PostureSnapshot, page: Page) -> Iterator[str]:
     else:
         yield ", ".join(f"{number} {kind}" for kind, number in Counter(each.kind for each in found.objects).items())
     for each in found.unread:
-        yield f"{Mark.UNREADABLE.glyph} not read: {each.kind} of {each.scope}: {each.why}"
+        yield f"{Mark.UNREADABLE.glyph} could not read {each.kind} of {each.scope}: {each.why}"
 
 
 def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
@@ -163,7 +167,7 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
     for says in shown.not_compared:
         yield f"{Mark.UNREADABLE.glyph} not compared: {says}"
     if page.wide:
-        yield from (f"{Mark.UNREADABLE.glyph} not read: {says}" for says in shown.unread)
+        yield from (f"could not read {Mark.UNREADABLE.glyph}: {says}" for says in shown.unread)
 
 
 def _diff_check(shown: PostureDiff) -> Check:

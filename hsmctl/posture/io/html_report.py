@@ -35,7 +35,7 @@ def _header(report: PostureReport) -> Iterator[Child]:
     names = ", ".join(cluster.name or cluster.cluster_id for cluster in report.clusters) or "no cluster"
     yield tag("h1", "Security posture of AWS CloudHSM", " (lab)" if report.of_lab else "")
     if report.of_lab:
-        says = "This report is about hsmctl's lab, an emulation. It is no evidence about a real account or HSM."
+        says = "This report covers hsmctl's emulated lab. It is not evidence about a real account or HSM."
         yield tag("p", tag("strong", says), class_="lead")
     yield tag("p", f"Account {report.account}, region {report.region}: {names}", class_="muted")
     made = f"Checked on {report.at:%Y-%m-%d at %H:%M} UTC by {report.made_by} with hsmctl {__version__}"
@@ -90,7 +90,7 @@ def _summary(report: PostureReport) -> Iterator[Child]:
 def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
     severities = [each.severity for each in broken]
     told = ", ".join(f"{severities.count(each)} {each}" for each in Severity if each in severities)
-    says = f"{counted(len(broken), 'requirement')} not met ({told})" if broken else "All that was checked is met"
+    says = f"{counted(len(broken), 'requirement')} not met ({told})" if broken else "All checked rules passed"
     return f"{says}; {counted(unknown, 'requirement')} could not be checked." if unknown else f"{says}."
 
 
@@ -156,12 +156,13 @@ def _ends(report: PostureReport) -> Iterator[Child]:
         (one, each) for one in report.results for each in one.observations if each.outcome is PostureOutcome.UNKNOWN
     ]
     if unseen:
-        yield tag("h2", "What could not be seen")
+        yield tag("h2", "What could not be checked")
         yield tag("ul", *(tag("li", f"{one.rule.rule_id}: {each.says}") for one, each in unseen))
     yield tag("h2", "How to read this report")
     yield tag(
         "p",
-        "“reported” means that AWS or an HSM says so, “proved” that an HSM proved it, “inferred” that it follows from "
-        "counts. What could not be read is unknown and never counts as met. Service control policies of the "
-        "organization are not visible to this check and can only take away rights.",
+        "“reported” means that AWS or an HSM says so, “proved” that it was verified cryptographically, "
+        "“inferred” that it follows from counts. Anything that could not be read is unknown and never counts as "
+        "passed. The organization's service control policies are not visible to this check; they can only remove "
+        "permissions.",
     )

@@ -54,7 +54,9 @@ class AwsAccountAccess(Service):
                     break
             self.clock.sleep(1)
         else:
-            raise Unreachable("iam:GenerateCredentialReport", "IAM is still writing the report", "try again")
+            raise Unreachable(
+                "iam:GenerateCredentialReport", "IAM is still generating the credential report", "try again"
+            )
         with translated("iam:GetCredentialReport"):
             report = self._iam.get_credential_report()
         written = report["GeneratedTime"].astimezone(UTC)

@@ -109,9 +109,9 @@ def fires(alarm: MetricAlarm, values: Sequence[float]) -> bool:
 def _told(name: str, recipients: Sequence[Recipient]) -> Observation:
     def judged(to: Recipient) -> Observation:
         if to.problem:
-            return broken(f"{name} reaches nobody: {to.arn} {to.problem}")
+            return broken(f"{name} notifies nobody: {to.arn} {to.problem}")
         if to.owner:
-            return not_applicable(f"{name} notifies {to.arn}, whose subscribers only account {to.owner} can see")
+            return not_applicable(f"{name} notifies {to.arn}, whose subscribers are visible only to account {to.owner}")
         if to.unread:
             return unknown(f"{name} notifies {to.arn}: {to.unread}", fix="hsmctl iam policy auditor")
         return kept(f"{name} notifies {to.arn}")
@@ -175,7 +175,7 @@ def _of_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -
         if not trails:
             return broken(f"{name} is on log group {watch.log_group}, to which no trail delivers")
         if not watch.recipients:
-            return broken(f"{name} has no alarm that fires on one deletion and notifies somebody")
+            return broken(f"{name} has no alarm that fires on a single deletion and sends a notification")
     told = _told(name, watch.recipients)
     if told.outcome is PostureOutcome.BROKEN or any(map(records, trails)):
         return told

@@ -22,7 +22,7 @@ def retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     """BK-02."""
     days = cluster.backup_retention_days
     if days is None:
-        yield unknown("AWS does not say how long backups are kept")
+        yield unknown("AWS does not report the backup retention period")
     elif days < LEAST_RETENTION:
         yield broken(f"backups are deleted after {days} days")
     else:

@@ -76,9 +76,7 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
         if each.cause != Trouble.LOCKED
         and not (each.kind is EvidenceKind.COUNT and each.severity is EvidenceSeverity.NOTE)
     )
-    counts = from_status(
-        StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS has no counts of keys and users")
-    )
+    counts = from_status(StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS reports no key or user counts"))
     if isinstance(facts.status, Failed):
         known = iter((unknown(str(facts.status.error)),))
     else:
@@ -104,7 +102,7 @@ def _keys_compared(report: CoverageReport, found: tuple[Observation, ...]) -> It
         yield kept(f"{report.headline}. {report.not_checked}".rstrip(". "))
     elif not any(each.about == LAST_CHECK and "counts" not in each.says for each in found):
         fix = f"hsmctl sync check {evidence.cluster_id}"
-        yield unknown("the keys were not compared: equal counts do not show that they are the same", "keys", fix)
+        yield unknown("the keys were not compared, and equal counts do not prove that they are the same", "keys", fix)
 
 
 def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
@@ -114,13 +112,13 @@ def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation
     measured = {each.about for each in found}
     if facts.cluster.state is ClusterState.ACTIVE and "HSMs" in measured:
         missing = (name for name in ("keys", "sessions", "users") if name not in measured)
-        yield from (unknown(f"CloudWatch has no recent number of {name}", name) for name in missing)
+        yield from (unknown(f"CloudWatch has no recent count of {name}", name) for name in missing)
 
 
 def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     """CR-03."""
     if not cluster.mode:
-        yield unknown("AWS does not say in which mode the cluster runs")
+        yield unknown("AWS does not report the cluster's mode")
     elif cluster.mode != "FIPS":
         yield broken(f"the cluster runs in mode {cluster.mode}")
     elif cluster.hsm_type in FIPS_CERTIFICATES:
@@ -159,7 +157,7 @@ def _more_hsms(cluster: Cluster, left: int) -> str:
     counts = Counter(dict.fromkeys(cluster.subnets, 0))
     counts.update(hsm.zone for hsm in cluster.active_hsms)
     if len(counts) < 2:
-        return "restore a backup into a cluster with subnets in several zones: hsmctl help recovery"
+        return "restore a backup to a cluster with subnets in several AZs: hsmctl help recovery"
     commands = []
     while counts.total() - max(counts.values()) < left:
         zone = min(counts, key=counts.__getitem__)
@@ -172,14 +170,14 @@ def zone_loss(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     """AV-08."""
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
         left = len(cluster.active_hsms) - lost
-        says = f"without {zone}, {left} of {len(cluster.active_hsms)} active HSMs would remain"
+        says = f"if {zone} fails, {left} of {len(cluster.active_hsms)} active HSMs remain"
         yield kept(says) if left > 1 else broken(says, zone, _more_hsms(cluster, 2))
 
 
 def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:
     """AV-09."""
     if not hosts:
-        yield not_applicable("the context names no client host")
+        yield not_applicable("the context has no client host")
     for host, outcome in hosts.items():
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)
@@ -200,7 +198,7 @@ def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
     if cluster.state is not ClusterState.UNINITIALIZED:
         yield kept(f"the cluster is {cluster.state.replace('_', ' ')}")
     elif cluster.created is None:
-        yield unknown("AWS does not say when the cluster was created")
+        yield unknown("AWS does not report when the cluster was created")
     else:
         says = f"not initialized since {cluster.created:%Y-%m-%d}"
         yield broken(says) if facts.at - cluster.created > timedelta(days=1) else kept(says)

@@ -60,7 +60,7 @@ class NetworkAccess:
 
 KEY_COVERAGE = "key_coverage"
 """Among the needed facts: `policies` should also say which HSMs have each key."""
-_NOT_ASKED = Failed(HsmctlError("it was not asked for"))
+_NOT_ASKED = Failed(HsmctlError("the rule was not selected"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

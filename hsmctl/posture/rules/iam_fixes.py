@@ -51,7 +51,7 @@ def role_fix(role: Principal, way: Way, reach: Reach) -> str:
     users = [*trusted(role, "Service"), *trusted(role, "Federated"), *sorted(reach.trust.others(role))]
     if users or other or not role.trust:
         who = users[0] if users else other.name if other else "its caller"
-        return f"{narrowing(role, way)}; demanding MFA could lock out {who}"
+        return f"{narrowing(role, way)}; requiring MFA could lock out {who}"
     statements = [
         {**each, "Condition": _with_mfa(each.get("Condition", {}))} if each.get("Effect") == "Allow" else each
         for each in listed(role.trust_policy["Statement"])

@@ -81,7 +81,7 @@ def key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observati
         broken(
             f"an access key of {user.name} is {(facts.at - since).days} days old",
             f"user/{user.name}",
-            f"give what uses the key of {user.name} a role or a new key, then deactivate the old key",
+            f"move whatever uses the key of {user.name} to a role or a new key, then deactivate the old key",
         )
         if since
         else unknown(f"the credential report has no date for an access key of {user.name}", f"user/{user.name}")
@@ -111,7 +111,7 @@ def reading_secrets(principals: Sequence[Principal], facts: AccountFacts) -> Ite
 def host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[Observation]:
     """IA-07."""
     if not profiles:
-        return iter((not_applicable("the context names no client host that is an instance"),))
+        return iter((not_applicable("no client host of the context is an EC2 instance"),))
     found = []
     for instance, profile in profiles.items():
         host = f"client host {facts.hosts.get(instance, instance)}"
@@ -133,7 +133,7 @@ def changing(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[O
 def separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
     """IA-09."""
     rights = _Rights(Reach(principals, facts), facts)
-    return rights.nobody_may(_SILENCING, "delete HSMs or backups, and the logs of it", besides=DESTRUCTIVE)
+    return rights.nobody_may(_SILENCING, "delete HSMs or backups, and the logs that record it", besides=DESTRUCTIVE)
 
 
 def roles_instead_of_keys(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
@@ -145,12 +145,12 @@ def roles_instead_of_keys(users: Sequence[IamUser], facts: AccountFacts) -> Iter
     for user in (each for each in facts.principals.value if each.name in holders):
         verdict = max(evaluator.may(user, each, _resources(facts, evaluator, user, each)) for each in _USING)
         if verdict == YES:
-            fix = f"move the rights of {user.name} for CloudHSM to a role that it assumes"
-            found.append(broken(f"{user.name} has an access key and rights for CloudHSM", user.name, fix))
+            fix = f"move the CloudHSM permissions of {user.name} to a role that it assumes"
+            found.append(broken(f"{user.name} has an access key and CloudHSM permissions", user.name, fix))
         elif verdict:
-            says = f"{user.name} has an access key and may have rights for CloudHSM: {verdict.doubt}"
+            says = f"{user.name} has an access key and may have CloudHSM permissions: {verdict.doubt}"
             found.append(unknown(says, user.name, _review(user)))
-    says = f"{counted(len(holders), 'user')} with access keys, none with rights for CloudHSM"
+    says = f"{counted(len(holders), 'user')} with access keys, none with CloudHSM permissions"
     return _dated(or_kept(found, says), users)
 
 
@@ -222,7 +222,7 @@ class _Rights:
                 continue
             way = ways[each.name]
             if owner := self.reach.trust.owner(each):
-                says = f"{each.name} belongs to {owner}, which decides who uses it and whether with MFA"
+                says = f"{each.name} is managed by {owner}, which controls who uses it and whether MFA is required"
                 foreign.append(replace(not_applicable(says), about=each.name))
             elif (verdict := min(way.verdict, also[each.name].verdict, self.reach.trust.exposed(each))) == YES:
                 fix = self._fix(each, ways, actions, is_program=each.name in programs)
@@ -232,7 +232,9 @@ class _Rights:
             elif verdict:
                 found.append(unknown(f"{each.name} may be able to {what}: {verdict.doubt}", each.name, _review(each)))
         judged = len(self.reach.principals) - len(foreign)
-        yield from or_kept(found, f"{judged} users and roles: none can without MFA from a foreign network")
+        yield from or_kept(
+            found, f"{judged} users and roles checked; none can do this from an outside network without MFA"
+        )
         yield from foreign
 
     def _fix(self, principal: Principal, ways: Mapping[str, Way], actions: Sequence[str], *, is_program: bool) -> str:
@@ -251,5 +253,5 @@ class _Rights:
 def _how(way: Way) -> str:
     actions = ", ".join(way.actions)
     if way.through:
-        return f"{way.means} gives it the rights of {way.through.name}"
-    return f"{way.means} lets it give itself {actions}" if way.means else actions
+        return f"{way.means} gives it the permissions of {way.through.name}"
+    return f"{way.means} lets it grant itself {actions}" if way.means else actions

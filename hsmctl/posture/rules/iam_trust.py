@@ -150,7 +150,7 @@ class Trust:
         action = "sts:AssumeRoleWithSAML" if is_saml else "sts:AssumeRoleWithWebIdentity"
         context = {**self._evaluator.context, **_SESSION, f"{name.lower()}:": Chosen.FREELY}
         found = decide([covering(about, action) or covering(about, ASSUME)], role.arn, context)
-        doubt = f"only the identity provider {name} knows whether it demands MFA"
+        doubt = f"only the identity provider {name} knows whether MFA is required"
         return min(found, Verdict(Answer.UNKNOWN, doubt)) if is_saml else found
 
     def _known(self, name: str) -> Principal | None:

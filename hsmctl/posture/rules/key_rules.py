@@ -45,4 +45,4 @@ def of_keys(rule_id: str, found: LintResult, _: ClusterFacts) -> Iterator[Observ
         if each.rule.rule_id == rule_id:
             yield unknown(f"{len(each.keys)} keys could not be checked: {each.doubt.why}", fix=each.doubt.fix)
     if not alike and not result.unjudged:
-        yield kept(f"{result.keys} keys that the context's crypto user can see")
+        yield kept(f"{result.keys} keys visible to the context's crypto user")

@@ -27,7 +27,9 @@ def exposure(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]
         if each.sure:
             yield broken(says, each.source.name, _closing(each, found, facts.cluster.region))
         else:
-            yield unknown(f"{each.source.name} may reach the HSMs: a part of its path is unknown", each.source.name)
+            yield unknown(
+                f"{each.source.name} may reach the HSMs; part of its path could not be checked", each.source.name
+            )
     for gap in found.exposure.gaps:
         yield unknown(f"{gap.code}: {gap.sentence}", about=gap.code)
     if facts.cluster.hsms and not found.exposure.opened and not found.exposure.gaps:
@@ -60,7 +62,7 @@ def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
         ranges = [rule.ports for rule in rules if group.id in rule.group_ids]
         if not all(any(first <= port <= last for first, last in ranges) for port in PORTS):
             fix = aws(region, _change(f"authorize-security-group-{direction}", group.id, _HSM_PORTS, group.id))
-            yield broken(f"{group.id} lacks the {direction} rule for its own members", group.id, fix)
+            yield broken(f"{group.id} lacks the self-referencing {direction} rule", group.id, fix)
 
 
 def other_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
@@ -78,7 +80,11 @@ def _needless_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
             in_use = first <= _LAST_PORT and last >= _FIRST_PORT
             yield broken(f"{group.id} allows ports {first}-{last}", group.id, listing if in_use or not fix else fix)
         if rule.stale_ids:
-            yield broken(f"{group.id} names {', '.join(rule.stale_ids)} across a deleted peering", group.id, listing)
+            yield broken(
+                f"{group.id} references {', '.join(rule.stale_ids)} across a deleted peering connection",
+                group.id,
+                listing,
+            )
     if group.udp_ingress:
         yield broken(f"{group.id} allows UDP ports", group.id, listing)
 
@@ -114,7 +120,7 @@ def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
                 commands += [_change(_AUTHORIZE, group.id, rule.ports, each) for each in clients if each not in named]
                 commands.append(_change(_REVOKE, group.id, rule.ports, name))
     fix = aws(region, *dict.fromkeys(commands))
-    return fix and f"{fix}  # this cuts off clients that the context does not name"
+    return fix and f"{fix}  # this blocks clients that are not in the context"
 
 
 def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
@@ -178,7 +184,7 @@ def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterato
     """NW-07."""
     for name in facts.cluster.subnets.values():
         if (subnet := known.get(name)) is None:
-            yield unknown(f"this account does not see {name}", name)
+            yield unknown(f"{name} is not visible to this account", name)
         elif subnet.free_addresses < _LEAST_FREE:
             fix = aws(facts.cluster.region, f"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")
             yield broken(f"free addresses in {name}: {subnet.free_addresses}", name, fix)

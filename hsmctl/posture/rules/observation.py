@@ -86,7 +86,7 @@ def waived(observation: Observation, rule_id: str, scope: str, waivers: Sequence
         told = f"{waiver.reason}, until {waiver.until:%Y-%m-%d}"
         if now.date() <= waiver.until:
             return replace(observation, outcome=PostureOutcome.WAIVED, waiver=told)
-        return replace(observation, says=f"{observation.says}; its waiver ended on {waiver.until:%Y-%m-%d}")
+        return replace(observation, says=f"{observation.says}; its waiver expired on {waiver.until:%Y-%m-%d}")
     return observation
 
 

@@ -45,7 +45,7 @@ def _delivery(trail: Trail, facts: AccountFacts) -> Observation:
     if trail.unread:
         return unknown(f"{name}: {trail.unread}", trail.name, "hsmctl iam policy auditor")
     if not trail.is_logging:
-        return broken(f"{name} is switched off", trail.name, fix(f"cloudtrail start-logging --name {word}"))
+        return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {word}"))
     if not _records_changes(trail):
         command = f"cloudtrail put-event-selectors --trail-name {word} {_with_management(trail)}"
         return broken(f"{name} does not record changes in CloudHSM", trail.name, fix(command))
@@ -116,11 +116,11 @@ def validated(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observat
     def judged(trail: Trail) -> Observation:
         if not trail.is_validated:
             fix = _update(trail, "--enable-log-file-validation")
-            return broken(f"the files of {trail.name} are not signed", trail.name, fix)
+            return broken(f"log file validation is disabled for {trail.name}", trail.name, fix)
         if trail.digest_error:
             fix = aws(trail.home_region, f"s3api get-bucket-policy --bucket {trail.bucket.name}")
-            return broken(f"{trail.name} cannot deliver its signatures: {trail.digest_error}", trail.name, fix)
-        return kept(f"the files of {trail.name} are signed")
+            return broken(f"{trail.name} cannot deliver its digest files: {trail.digest_error}", trail.name, fix)
+        return kept(f"log file validation is enabled for {trail.name}")
 
     return _of_recording_trails(trails, facts, judged)
 
@@ -131,10 +131,10 @@ def trail_kept(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observa
     def judged(trail: Trail) -> Observation:
         bucket = trail.bucket
         if bucket.is_foreign and trail.owner == facts.account:
-            return not_applicable(f"bucket {bucket.name} belongs to another account; S3 does not say to which")
+            return not_applicable(f"bucket {bucket.name} belongs to another account, which S3 does not identify")
         if bucket.unread:
             why = "" if trail.owner != facts.account else f": {bucket.unread}"
-            return unknown(f"the life cycle of bucket {bucket.name} could not be read{why}", trail.name)
+            return unknown(f"the lifecycle configuration of bucket {bucket.name} could not be read{why}", trail.name)
         days = [_expiry(rule, facts.at) if _covers(rule, trail, facts) else None for rule in bucket.life_cycle]
         least = min((each for each in days if each is not None), default=None)
         if least is None or least >= LEAST_KEPT:

@@ -84,12 +84,12 @@ def quorum(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     for topic in _GUARDED:
         value = values.get(topic)
         if topic in values and value is None:
-            yield unknown(f"the HSMs disagree about the approvals for {topic}", about=topic)
+            yield unknown(f"the quorum value for {topic} differs between HSMs", about=topic)
         elif not value:
             yield broken(
-                f"changes of {topic} values need no approval"
+                f"changes to {topic} values need no approval"
                 if topic is QuorumTopic.QUORUM
-                else "changes of users need no approval",
+                else "user changes need no approval",
                 about=topic,
                 fix=first or _as_admin(f"hsmctl quorum set {topic} 2", report, f"quorum-{topic}", QuorumTopic.QUORUM),
             )
@@ -105,7 +105,7 @@ def spare_approver(report: CoverageReport, _: ClusterFacts) -> Iterator[Observat
         return
     needed, able = largest(values), approvers(_usable(users))
     if disputed(values):
-        yield unknown(f"the HSMs disagree about the approvals for {', '.join(disputed(values))}")
+        yield unknown(f"the quorum value for {', '.join(disputed(values))} differs between HSMs")
     elif not needed:
         yield not_applicable("no change needs approvals")
     elif len(able) > needed:
@@ -147,7 +147,7 @@ def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
         if user.locked in ("true", "inconsistent")
     )
     unseen = (user.name for user in report.evidence.users if user.locked == "unknown")
-    doubts = (unknown(f"the HSMs do not say whether {name} is locked", name) for name in unseen)
+    doubts = (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unseen)
     return or_kept((*found, *doubts), f"none of {len(report.evidence.users)} users is locked")
 
 

@@ -67,7 +67,9 @@ def _lines(shown: ClusterCapacity, page: Page) -> Iterator[str]:
 def _check(shown: ClusterCapacity) -> Check:
     known = {each.name.lower().replace(" ", "_"): each.percent for each in shown.limits if each.percent is not None}
     figures = {f"{name}_percent": percent for name, percent in known.items()}
-    return check_of({shown.cluster_id: [each.finding for each in shown.limits]}, "no limit is near", figures)
+    return check_of(
+        {shown.cluster_id: [each.finding for each in shown.limits]}, "no limit is close to being reached", figures
+    )
 
 
 CAPACITY: View[ClusterCapacity] = View(

@@ -14,9 +14,9 @@ _TOPIC_WIDTH = 20
 
 def finding_lines(findings: Sequence[RecoveryFinding], page: Page) -> Iterator[str]:
     """Each statement behind its mark and topic; `-o wide` adds all names."""
-    indent = min(_TOPIC_WIDTH, max(len(each.topic) for each in findings)) + 6
+    indent = min(_TOPIC_WIDTH, max(len(each.title) for each in findings)) + 6
     for each in findings:
-        yield from wrapped(f"  {each.level.mark.glyph} {each.topic}  ", each.says.split(), page.width, indent)
+        yield from wrapped(f"  {each.level.mark.glyph} {each.title}  ", each.says.split(), page.width, indent)
         yield from (f"{'':{indent}}{name}" for name in each.names if page.wide)
 
 
@@ -24,7 +24,7 @@ def fix_lines(findings: Sequence[RecoveryFinding]) -> Iterator[str]:
     """What to do, in the order of the statements."""
     fixes = dict.fromkeys(each.fix for each in findings if each.fix)
     if fixes:
-        yield from ("", "to do, in this order:")
+        yield from ("", "Next steps, in this order:")
         yield from (f"  {number} {fix}" for number, fix in enumerate(fixes, 1))
 
 
@@ -32,7 +32,7 @@ def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], fine: str, figures
     """The verdict for monitoring: the first of the worst statements, or `fine`."""
     every = [(scope, each) for scope, findings in groups.items() for each in findings]
     level = worst(each for _, each in every)
-    says = next(f"{scope}: {each.topic}: {each.says}" for scope, each in every if each.level is level)
+    says = next(f"{scope}: {each.title}: {each.says}" for scope, each in every if each.level is level)
     cases = [
         Case(labels={"scope": scope, "topic": each.topic}, level=_LEVELS[each.level], says=each.says)
         for scope, each in every

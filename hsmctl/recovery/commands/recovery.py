@@ -24,12 +24,12 @@ from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 
-_HOME = {BAD: "recovery is at risk", WARN: "a drill has passed, with warnings", OK: "a drill has passed"}
+_HOME = {BAD: "recovery is at risk", WARN: "restore test passed with warnings", OK: "restore test passed"}
 _STANDBY = {
-    BAD: "is not ready to take over",
-    UNKNOWN: "was not seen to be ready to take over",
-    WARN: "could take over after the steps below",
-    OK: "has what it needs to take over",
+    BAD: "is not ready for failover",
+    UNKNOWN: "could not be checked for failover",
+    WARN: "will be ready for failover after the steps below",
+    OK: "is ready for failover",
 }
 
 
@@ -155,10 +155,10 @@ def _report_check(shown: RecoveryReport) -> Check:
 
 
 def _manifest_lines(shown: ManifestWritten, _: Page) -> Iterator[str]:
-    holds = f"{counted(shown.keys, 'key')} seen as {shown.as_user} and {counted(shown.users, 'user')}"
+    holds = f"{counted(shown.keys, 'key')} (as user {shown.as_user}) and {counted(shown.users, 'user')}"
     yield f"{Mark.REPORTED.glyph} manifest of {shown.cluster_id}: {holds}"
     if shown.hidden_keys:
-        yield f"  only counted: {counted(shown.hidden_keys, 'key')} of other users"
+        yield f"  counted but not listed: {counted(shown.hidden_keys, 'key')} of other users"
     yield f"  file {shown.file}"
     yield f"  signed by the key with SHA-256 {shown.key_sha256}"
 

@@ -105,7 +105,7 @@ def _findings(shown: Sequence[LossOutcome]) -> list[RecoveryFinding]:
 
 def _lines(shown: tuple[LossOutcome, ...], page: Page) -> Iterator[str]:
     for each in shown:
-        yield f"{each.level.mark.glyph} {each.cluster_id} without {each.loss.name}"
+        yield f"{each.level.mark.glyph} {each.cluster_id}: if {each.loss.name} fails"
         yield from finding_lines(each.findings, page)
     yield from fix_lines(_findings(shown))
 

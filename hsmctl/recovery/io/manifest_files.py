@@ -56,7 +56,9 @@ class SignedManifest:
             raise Conflict(f"{file}.sig", "the file is empty", "use an unchanged copy")
         if not signed:
             raise Conflict(
-                str(file), f"it was changed, or signed with another key{_damage(found.data)}", "use an unchanged copy"
+                str(file),
+                f"it was modified, or signed with a different key{_damage(found.data)}",
+                "use an unchanged copy",
             )
         return found
 

@@ -63,7 +63,7 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
     sure = [hsm for hsm in reached if hsm.hsm_id not in place.unknown]
     if zone and place.zone == zone:
         yield RecoveryFinding(
-            topic, WARN, f"it is in {zone} and is lost with it", "run the application in a second zone too"
+            topic, WARN, f"runs in {zone} and fails with it", "also run the application in a second AZ"
         )
     elif stopped := _stopped(client.name, entries, reached):
         yield RecoveryFinding(topic, BAD, *stopped)
@@ -72,14 +72,14 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
     elif _stopped(client.name, entries, sure):
         yield RecoveryFinding(topic, UNKNOWN, "its network paths to the other HSMs are unknown", "hsmctl net explain")
     else:
-        limit = "" if client.place else "; its zone and network are not checked, it has no source"
-        yield RecoveryFinding(topic, OK, f"is configured to go on with {counted(len(sure), 'HSM')}{limit}")
+        limit = "" if client.place else "; AZ and network not checked (the client has no source setting)"
+        yield RecoveryFinding(topic, OK, f"configured to continue with {counted(len(sure), 'HSM')}{limit}")
 
 
 def _stopped(name: str, entries: dict[str, ConfiguredCluster], reached: Sequence[Hsm]) -> tuple[str, str] | None:
     """Why the client stops working, and the fix."""
     if not reached:
-        return "the network blocks it from every HSM that remains", "hsmctl net explain"
+        return "the network blocks it from all remaining HSMs", "hsmctl net explain"
     if blind := [component for component, entry in entries.items() if not knows(entry, reached)]:
         says = f"new processes cannot connect: no address of a remaining HSM in {', '.join(blind)}"
         return says, f"hsmctl client configure {shell_word(name)}"
@@ -94,7 +94,7 @@ def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
         return RecoveryFinding(
             topic,
             UNKNOWN,
-            "its configuration is not read",
+            "could not read its configuration",
             toml_hint("add its SSH host to its entry", "host", table="clients"),
         )
     if isinstance(client.state, Failed):

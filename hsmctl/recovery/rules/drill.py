@@ -89,24 +89,26 @@ def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) ->
         return replace(base, verdict=DrillVerdict.FAILED, says=says, differences=found[:_MOST_DIFFERENCES], notes=notes)
     if restored.unread:
         fix = f"use the password that {manifest.as_user} had at the time of the backup, and repeat the drill"
-        return replace(base, says=f"the users came back, but the keys were not read: {restored.unread}", fix=fix)
+        return replace(
+            base, says=f"the users were restored, but the keys could not be read: {restored.unread}", fix=fix
+        )
     keys, users = counted(len(manifest.keys), "key"), counted(len(manifest.users), "user")
-    says = f"{keys} seen as {manifest.as_user} and {users} came back (reported)"
+    says = f"restored {keys} (checked as user {manifest.as_user}) and {users}"
     return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="", notes=notes)
 
 
 def _fewer_hidden(manifest: Manifest, restored: RestoredContents) -> Iterator[BackupDifference]:
     if restored.count is not None and (hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys:
-        says = f"{hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (inferred from counts)"
+        says = f"{hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
         yield BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
 
 
 def _limits(manifest: Manifest, restored: RestoredContents, more: int) -> Iterator[str]:
     if restored.unread:
-        yield f"the keys were not read: {restored.unread}"
+        yield f"the keys could not be read: {restored.unread}"
         return
     if manifest.hidden_keys:
-        how = "not compared, CloudWatch had no count" if restored.count is None else "compared only by their number"
+        how = "not compared, CloudWatch had no count" if restored.count is None else "compared by count only"
         yield f"{counted(manifest.hidden_keys, 'key')} of other users: {how}"
     if blind := sum(not key.fingerprint for key in manifest.keys):
         yield f"{counted(blind, 'key')} without a check value: compared only by reference and attributes"

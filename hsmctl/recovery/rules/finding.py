@@ -25,10 +25,15 @@ class RecoveryFinding:
     names: tuple[str, ...] = ()
     """All HSMs or keys that it is about."""
 
+    @property
+    def title(self) -> str:
+        """The topic as people read it."""
+        return "restore test" if self.topic == "proof" else self.topic
+
 
 def unread(topic: str, failed: Failed) -> RecoveryFinding:
     """The statement about something that could not be read."""
-    return RecoveryFinding(topic, UNKNOWN, f"not read: {failed.error}", failed.error.hint)
+    return RecoveryFinding(topic, UNKNOWN, f"could not check: {failed.error}", failed.error.hint)
 
 
 def worst(findings: Iterable[RecoveryFinding]) -> FindingLevel:

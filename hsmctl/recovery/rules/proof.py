@@ -41,11 +41,15 @@ def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> It
     for each in found:
         topic = each.cluster_id
         if each.operation and each.operation.operation_id in running:
-            yield RecoveryFinding(topic, OK, "the temporary cluster of a drill that is running")
+            yield RecoveryFinding(topic, OK, "temporary cluster of a running drill")
             continue
-        what = f"it with {counted(each.hsms, 'HSM')}, which costs money" if each.hsms else "it or backups of it"
+        what = (
+            f"the cluster with {counted(each.hsms, 'HSM')}, which is still billed"
+            if each.hsms
+            else "the cluster or its backups"
+        )
         fix = each.resume or f"hsmctl recovery clean {each.cluster_id}"
-        yield RecoveryFinding(topic, BAD, f"an unfinished drill left {what}", fix)
+        yield RecoveryFinding(topic, BAD, f"an unfinished drill left behind {what}", fix)
 
 
 def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
@@ -59,7 +63,7 @@ def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Rec
     """The age of the newest of these backups, judged as `backup check` does."""
     found, fix = checked(cluster, backups, now, MOST_FRESH), f"hsmctl backup list {cluster.cluster_id}"
     if found.newest is None:
-        return RecoveryFinding("backup", BAD, "none is READY, or only ones that failed a drill", fix)
+        return RecoveryFinding("backup", BAD, "no READY backup (backups that failed a drill are not counted)", fix)
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
     return RecoveryFinding("backup", *((BAD, says, fix) if found.freshness is Freshness.OLD else (OK, says, "")))
 
@@ -82,7 +86,7 @@ def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, most: ti
     """The age of the newest drill that passed."""
     fix = f"hsmctl backup drill {cluster_id}"
     if proof is None:
-        return RecoveryFinding("proof", BAD, "no drill has passed", fix)
+        return RecoveryFinding("proof", BAD, "no drill has passed yet", fix)
     says = "; ".join((f"{age(now, proof.at)} ago, {proof}", *proof.notes))
     return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > most else (OK, says, "")))
 

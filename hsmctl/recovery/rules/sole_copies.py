@@ -33,7 +33,7 @@ def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> 
     if gone:
         yield RecoveryFinding(TOPIC, BAD, f"no other HSM has {some(gone)}", _CHECK, gone)
     else:
-        yield RecoveryFinding(TOPIC, OK, f"each of {counted(len(holders), 'visible key')} is on an HSM that remains")
+        yield RecoveryFinding(TOPIC, OK, f"{counted(len(holders), 'visible key')}: none would be lost")
     if single and len(left) > 1:
         says = f"one copy remains of {some(single)}; clients need two to use a key"
         yield RecoveryFinding("single copies", WARN, says, _CHECK, single)
@@ -45,7 +45,7 @@ def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str]) -> Re
     partly = tuple(sorted({key.label for key in evidence.keys or () if key.token and key.coverage != FULL}))
     which = f"not on every HSM: {some(partly)}" if partly else ""
     if left <= counts.keys() and (more := max(counts.values()) - max(counts[name] for name in left)):
-        says = f"a lost HSM holds {counted(more, 'key')} more than any that remains (inferred from counts)"
+        says = f"a failed HSM holds {counted(more, 'key')} more than any remaining one (from key counts)"
         return RecoveryFinding(TOPIC, BAD, "; ".join(filter(None, (says, which))), _CHECK, partly)
     if partly or len(set(counts.values())) > 1:
         says = f"{which or 'the key counts differ'}; CloudHSM does not report which HSM has a key"
@@ -55,9 +55,9 @@ def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str]) -> Re
 
 def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int) -> RecoveryFinding:
     if evidence.keys is not None and (evidence.connected or 0) >= hsms:
-        says = f"{counted(len(evidence.keys), 'key')} seen as {evidence.as_user}: all on every HSM (reported)"
+        says = f"{counted(len(evidence.keys), 'key')} checked as user {evidence.as_user}; all are on every HSM"
         return RecoveryFinding(TOPIC, OK, says)
     if counts == hsms:
-        return RecoveryFinding(TOPIC, OK, "every HSM holds the same number of keys (inferred from counts)")
+        return RecoveryFinding(TOPIC, OK, "every HSM holds the same number of keys (only counts were compared)")
     why = next(iter(evidence.failures.values()), "some HSMs have no key count")
     return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {why}", _CHECK)

@@ -57,9 +57,9 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
     """The statement if no region was seen to have a copy or a clone."""
     failed = {name: each.error for name, each in sorted(regions.items()) if isinstance(each, Failed)}
     for error in failed.values():
-        says = f"none seen; {some(list(failed))} not read: {error}"
+        says = f"none found, but could not read {some(list(failed))}: {error}"
         return RecoveryFinding(_COPY, UNKNOWN, says, error.hint, tuple(failed))
-    return RecoveryFinding(_COPY, BAD, "no other region has one", f"hsmctl backup copy {backup} --to REGION")
+    return RecoveryFinding(_COPY, BAD, "no copy in another region", f"hsmctl backup copy {backup} --to REGION")
 
 
 def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
@@ -67,7 +67,7 @@ def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now
     copy, fix = region.copy, f"hsmctl backup copy {backup} --to {region.name}"
     if copy is None:
         return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
-    says = f"{copy.backup_id} in {region.name} has the keys of {age(now, copy.created)} ago"
+    says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"
     if failure_of(copy, drills):
         return RecoveryFinding(_COPY, BAD, f"{says}; it failed a drill", fix)
     fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
@@ -82,7 +82,7 @@ def of_quotas(region: StandbyRegion, hsms: int, quotas: Outcome[RegionQuotas]) -
     others = [each for each in region.clusters if each is not region.clone]
     needed = {"cluster": len(others) + 1, "HSM": sum(len(existing_hsms(each)) for each in others) + hsms}
     for (name, count), quota in zip(needed.items(), quotas.value, strict=True):
-        whose = "by default; the account's own quota was not read" if quota.documented else f"in {region.name}"
+        whose = "by default; could not read the account's quota" if quota.documented else f"in {region.name}"
         level = OK if count <= quota.value else UNKNOWN if quota.documented else BAD
         says = f"{count} needed, {quota.value} allowed {whose}"
         yield RecoveryFinding(f"{name} quota", level, says, "" if level is OK else MORE_QUOTA)
@@ -94,9 +94,9 @@ def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now:
     if clone is None:
         copy = region.copy.backup_id if region.copy and not failure_of(region.copy, drills) else "COPY"
         fix = f"{there} cluster create --from-backup {copy} --subnet SUBNET --subnet SUBNET"
-        return RecoveryFinding("clone", WARN, f"none in {region.name}: taking over begins with a restore", fix)
+        return RecoveryFinding("clone", WARN, f"none in {region.name}; failover would start with a restore", fix)
     has = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsms, 'HSM')}"
-    says = f"{has}; restored {age(now, clone.created)} ago, and AWS copies no later key to it"
+    says = f"{has}; restored {age(now, clone.created)} ago, and newer keys are not copied to it"
     fix = f"{there} cluster scale {clone.cluster_id} --to {hsms}"
     return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsms else (WARN, says, fix)))
 

@@ -66,7 +66,7 @@ def losses(cluster: Cluster, zone: str | None = None, hsm: str | None = None) ->
     zones = cluster.hsms_by_zone()
     chosen = tuple(Loss("zone", name) for name in zones if zone in (None, name, name[-1:]))
     if not chosen:
-        raise Conflict(f"{cluster.cluster_id} has no zone {zone}", f"its zones: {', '.join(zones)}", "use one of them")
+        raise Conflict(f"{cluster.cluster_id} has no zone {zone}", f"its AZs: {', '.join(zones)}", "use one of them")
     return chosen
 
 
@@ -101,11 +101,14 @@ def _add(cluster: Cluster, loss: Loss) -> str:
 
 def _reduced(facts: LossFacts, loss: Loss, lost: Sequence[Hsm], left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
     before, add = len(lost) + len(left), _add(facts.cluster, loss)
-    says = f"{len(left)} of {before} left, in {counted(len({hsm.zone for hsm in left}), 'zone')}"
+    says = f"{len(left)} of {before} remain, in {counted(len({hsm.zone for hsm in left}), 'AZ')}"
     yield RecoveryFinding("HSMs", OK, says) if left[1:] else RecoveryFinding("HSMs", WARN, says, add)
     if isinstance(facts.unhealthy, Failed):
         yield unread("HSM health", facts.unhealthy)
-    says = f"{100 * len(left) // before} % of the throughput; each HSM gets {before / len(left):.2f} times its load"
+    says = (
+        f"{100 * len(left) // before} % of the throughput remains; the load per HSM is {before / len(left):.2f} "
+        "times as high"
+    )
     yield RecoveryFinding("capacity", *((OK, says, "") if len(left) > len(lost) else (WARN, says, add)))
     yield from _keys(facts.keys, set(_ids(lost)), set(_ids(left)))
     for client in facts.clients:
@@ -124,16 +127,21 @@ def _keys(keys: Outcome[KeyFacts], lost: set[str], left: set[str]) -> Iterator[R
 def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
     whole, names = loss.kind == "region", tuple(client.name for client in facts.clients)
     yield RecoveryFinding("HSMs", BAD, "none left", "" if whole else _add(facts.cluster, loss))
-    yield RecoveryFinding("clients", BAD, "none can use the cluster" + (f": {some(names)}" if names else ""), "", names)
+    yield RecoveryFinding(
+        "clients", BAD, "no client can use the cluster" + (f": {some(names)}" if names else ""), "", names
+    )
     if whole:
-        yield RecoveryFinding(TOPIC, BAD, "only those in a copy or a clone in another region remain")
+        yield RecoveryFinding(TOPIC, BAD, "only keys in a backup copy or clone in another region survive")
     elif isinstance(facts.backups, Failed):
         yield unread(TOPIC, facts.backups)
     elif backup := newest_ready(facts.backups.value, facts.cluster.cluster_id):
-        yield RecoveryFinding(TOPIC, BAD, f"only those in {backup.backup_id} of {instant(backup.created)} remain")
+        yield RecoveryFinding(TOPIC, BAD, f"only keys in {backup.backup_id} ({instant(backup.created)}) survive")
     else:
         yield RecoveryFinding(
-            TOPIC, BAD, "all are lost: no backup is READY, or only ones that failed a drill", "hsmctl backup list"
+            TOPIC,
+            BAD,
+            "all keys are lost: no READY backup (backups that failed a drill are not counted)",
+            "hsmctl backup list",
         )
 
 
@@ -151,9 +159,9 @@ def _key_stores(facts: LossFacts, left: Sequence[Hsm]) -> Iterator[RecoveryFindi
 
 def _key_store(store: KeyStore, zones: int) -> tuple[FindingLevel, str]:
     if store.state != "connected":
-        return WARN, f"it is {store.state} already"
+        return WARN, f"it is already {store.state}"
     if not zones:
         return BAD, "its KMS keys cannot be used"
     if zones == 1:
-        return WARN, "its KMS keys can be used, but none can be created: that needs HSMs in two zones"
+        return WARN, "existing KMS keys work, but creating new ones needs HSMs in two AZs"
     return OK, "enough HSMs remain to use and create KMS keys"

@@ -151,7 +151,7 @@ class _Child:
             try:
                 part = self._socket.recv(count - len(parts))
             except TimeoutError as error:
-                raise TimeoutError(self._last_error_line() or "no answer in time") from error
+                raise TimeoutError(self._last_error_line() or "timed out") from error
             if not part:
                 raise ConnectionResetError(self._last_error_line() or "the agent process ended")
             parts += part
@@ -199,7 +199,7 @@ class _Child:
         """Limit the next wait to the deadline."""
         left = self._deadline - time.monotonic()
         if left <= 0:
-            raise TimeoutError("no time is left")
+            raise TimeoutError("timed out")
         self._socket.settimeout(left)
 
     def _last_error_line(self) -> str:

@@ -164,7 +164,7 @@ class Token:
                 raise Malformed(f"it uses protocol {answer.get('protocol')} of hsmctl {answer.get('version')}")
             if answer.get("hsm_id") not in (None, self._name):
                 raise Unreachable(
-                    f"no answer from {self._name}", f"{answer['hsm_id']} answers in its place", "hsmctl hsm list"
+                    f"no answer from {self._name}", f"{answer['hsm_id']} responded instead", "hsmctl hsm list"
                 )
 
     def log_in(self, user: str, password: Secret, token: Mapping[str, str | int]) -> None:
@@ -276,7 +276,7 @@ class Token:
                     self._library_output()
                     yield answer
                 case _:
-                    raise Malformed("a reply to another request")
+                    raise Malformed("the reply belongs to a different request")
 
     def _library_output(self) -> list[str]:
         """The lines that the library wrote since the last reply; they are logged too."""
@@ -300,7 +300,7 @@ def _errors_translated(name: str) -> Iterator[None]:
         yield
     except ssl.SSLCertVerificationError as error:
         raise Unreachable(
-            f"{name} did not prove its identity",
+            f"could not verify the identity of {name}",
             f"the cluster's CA did not issue its certificate: {error.verify_message}",
             "hsmctl hsm list",
         ) from error

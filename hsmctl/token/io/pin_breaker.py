@@ -111,9 +111,9 @@ class FileBreaker:
             if path.exists() and len(key := path.read_bytes()) == KEY_BYTES:
                 return key
             if refused := self.refused():
-                why = "it is missing or damaged, so refused PINs cannot be recognized"
+                why = "it is missing or damaged, so hsmctl cannot tell which PINs failed before"
                 raise Conflict(
-                    str(path), why, f"correct the PIN, then hsmctl login reset {shell_word(refused[0].user)}"
+                    str(path), why, f"correct the PIN, then run hsmctl login reset {shell_word(refused[0].user)}"
                 )
             if path.exists():
                 set_aside(path)
@@ -126,8 +126,9 @@ class FileBreaker:
             if _Attempt(known.cluster_or_token, known.user, known.fingerprint) == attempt:
                 raise Denied(
                     f"user {known.user}",
-                    f"this PIN was refused at {instant(known.at)} by {known.replica}, so it is not tried again",
-                    f"correct the PIN, or hsmctl login reset {shell_word(known.user)}",
+                    f"this PIN was rejected at {instant(known.at)} by {known.replica}; hsmctl does not retry it, "
+                    "to avoid a lockout",
+                    f"correct the PIN, or allow a retry with hsmctl login reset {shell_word(known.user)}",
                 )
 
     def _store_refusal(self, attempt: _Attempt, replica: Replica) -> None:
@@ -240,12 +241,14 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
         document = json_document(data)
         if document["v"] > VERSION:
             raise Conflict(
-                str(path), f"its format is {document['v']}, this hsmctl knows up to {VERSION}", "update hsmctl"
+                str(path),
+                f"its format is {document['v']}; this version of hsmctl supports up to {VERSION}",
+                "update hsmctl",
             )
         return tuple(map(_restored, document["refused"]))
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(
-            str(path), f"it is damaged, so refused PINs are unknown: {reading_fault(error)}", "hsmctl doctor"
+            str(path), f"it is damaged, so failed logins are unknown: {reading_fault(error)}", "hsmctl doctor"
         ) from error
 
 

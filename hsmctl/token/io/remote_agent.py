@@ -84,7 +84,7 @@ class RemoteChannel:
         while len(self._arrived) < count:
             part = self._process.receive(self._deadline)
             if part is None:
-                raise TimeoutError("no answer in time")
+                raise TimeoutError("timed out")
             if not part:
                 raise ConnectionResetError(self._process.complaint() or "the token agent ended")
             self._arrived += part

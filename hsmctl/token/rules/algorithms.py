@@ -103,7 +103,7 @@ def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) ->
             raise UsageError(
                 "invalid digest" + f" of {len(digest)} bytes" * (len(digest) <= _DIGEST_FILE_BYTES),
                 f"a {how.hash} digest has {wanted} bytes",
-                "give the right algorithm with --hash; for the data itself, leave --prehashed out",
+                "give the right algorithm with --hash, or omit --prehashed if this is the data itself",
             )
         return how.prefix + digest
     running = hashlib.new(how.hash, usedforsecurity=False)
@@ -161,7 +161,7 @@ def cbc_decrypted(parts: Iterable[bytes], iv: bytes, once: Piece) -> Iterator[by
     for piece, last in _pieces(parts):
         if not piece or len(piece) % BLOCK:
             raise Conflict(
-                "cannot decrypt", "the data does not consist of whole blocks", "check the file and the algorithm"
+                "cannot decrypt", "the data is not a multiple of the block size", "check the file and the algorithm"
             )
         data = once(piece, Mechanism(name="AES_CBC", iv=iv))
         iv = piece[-BLOCK:]
@@ -188,7 +188,7 @@ def _unpadded(data: bytes) -> bytes:
     if not 1 <= fill <= BLOCK or data[-fill:] != bytes([fill]) * fill:
         raise Conflict(
             "cannot decrypt",
-            "the padding is invalid: wrong key or IV, or changed data",
+            "invalid padding: wrong key or IV, or the data was modified",
             "check the key: hsmctl key show",
         )
     return data[:-fill]

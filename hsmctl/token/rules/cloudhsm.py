@@ -40,13 +40,13 @@ class CloudHsm:
     def generating(self, spec: KeySpec) -> Limit | None:
         """Why it cannot generate this key."""
         if spec.kind is KeyKind.X25519:
-            return Limit("CloudHSM has no X25519 keys", "hsmctl key generate EC --for agree --label NAME")
+            return Limit("CloudHSM does not support X25519 keys", "hsmctl key generate EC --for agree --label NAME")
         if spec.kind in (KeyKind.ED25519, KeyKind.ML_DSA) and self.replica.hsm_type == _FIRST_TYPE:
-            return Limit(f"{spec.size} needs a cluster of hsm2m.medium", "hsmctl key generate EC --label NAME")
+            return Limit(f"{spec.size} requires an hsm2m.medium cluster", "hsmctl key generate EC --label NAME")
         if spec.kind is KeyKind.ML_DSA and _is_lab(self.replica):
-            return Limit("the lab does not emulate ML-DSA", "use a real cluster of hsm2m.medium")
+            return Limit("the lab does not emulate ML-DSA", "use a real hsm2m.medium cluster")
         if spec.kind is KeyKind.ED25519 and self.is_fips():
-            why = "the cluster is in FIPS mode, and CloudHSM has Ed25519 only in NON_FIPS mode"
+            why = "the cluster is in FIPS mode, and CloudHSM supports Ed25519 only in NON_FIPS mode"
             return Limit(why, "hsmctl key generate EC --label NAME")
         attributes = spec.attributes or {}
         found = (_attributes(spec.kind.upper(), kind, attributes.get(half, {})) for kind, half in HALVES.items())
@@ -72,9 +72,9 @@ class CloudHsm:
     def using(self, mechanism: Mechanism) -> Limit | None:
         """Why it cannot use this mechanism; RSA_PKCS stands for encryption."""
         if mechanism.name == "HKDF_DERIVE":
-            return Limit("CloudHSM has no HKDF", _OTHER_TOKEN)
+            return Limit("CloudHSM does not support HKDF", _OTHER_TOKEN)
         if mechanism.mgf not in ("", mechanism.hash):
-            return Limit("CloudHSM needs the same hash for the mask (MGF1)", "leave --mgf-hash out")
+            return Limit("CloudHSM needs the same hash for the mask (MGF1)", "omit --mgf-hash")
         if mechanism.name == "RSA_PKCS" and self.is_fips():
             return PKCS1_IN_FIPS
         return None
@@ -83,7 +83,7 @@ class CloudHsm:
         """Why it cannot change attributes of keys."""
         if self.replica.cluster_id:
             return None
-        why = f"on CloudHSM only cloudhsm-cli can, and the token {self.replica.name} does not name its cluster"
+        why = f"on CloudHSM this requires cloudhsm-cli, and the token {self.replica.name} has no cluster setting"
         return Limit(why, f"add a client host, and {SET_TOKEN_CLUSTER}")
 
     def _size(self, key_type: str, bits: int | None) -> Limit | None:
@@ -99,7 +99,7 @@ class CloudHsm:
 
     def _certificate(self, template: Template) -> Limit | None:
         if self.replica.hsm_type == _FIRST_TYPE:
-            return Limit("certificate storage needs a cluster of hsm2m.medium", "keep the certificate in a file")
+            return Limit("certificate storage requires an hsm2m.medium cluster", "keep the certificate in a file")
         if len(_bytes(template, "value")) > _LONGEST_CERTIFICATE:
             return Limit("CloudHSM stores certificates of at most 32 KB", "keep the certificate in a file")
         if len(_bytes(template, "id")) > _LONGEST_ID:
@@ -128,22 +128,22 @@ def _unknown_type(key_type: str, curve: str) -> Limit | None:
     if curve == "Ed25519":
         return Limit("CloudHSM cannot import Ed25519 keys", "in NON_FIPS mode, create one: hsmctl key generate ED25519")
     if key_type not in ("RSA", "EC", "AES", "DES3", "GENERIC", "ML-DSA"):
-        return Limit(f"CloudHSM has no {curve or key_type} keys", _OTHER_TOKEN)
+        return Limit(f"CloudHSM does not support {curve or key_type} keys", _OTHER_TOKEN)
     if curve and curve not in SIZES[KeyKind.EC]:
-        return Limit(f"CloudHSM has only the curves {', '.join(SIZES[KeyKind.EC])}", _OTHER_TOKEN)
+        return Limit(f"CloudHSM supports only the curves {', '.join(SIZES[KeyKind.EC])}", _OTHER_TOKEN)
     return None
 
 
 def _attributes(key_type: str, object_class: ObjectClass, asked: Mapping[str, object]) -> Limit | None:
     for name in ("private", "sensitive"):
         if asked.get(name) is False:
-            return Limit(f"every key on CloudHSM is {name}", f"leave --attr {name}=false out")
+            return Limit(f"every key on CloudHSM is {name}", f"omit --attr {name}=false")
     if "copyable" in asked:
-        return Limit("CloudHSM does not have the attribute copyable", "leave --attr copyable out")
+        return Limit("CloudHSM does not support the attribute copyable", "omit --attr copyable")
     if asked.get("always_authenticate"):
         return Limit("CloudHSM cannot ask for the PIN at every use of a key", _OTHER_TOKEN)
     able = (*possible_uses(key_type, object_class), "derive")
     for use in USES:
         if asked.get(use) and use not in able:
-            return Limit(f"a {object_class} of the type {key_type} cannot {use}", f"leave --attr {use}=true out")
+            return Limit(f"a {object_class} of the type {key_type} cannot {use}", f"omit --attr {use}=true")
     return None

@@ -95,7 +95,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     """
     fitting = [key for key in keys if name.fits(key)]
     if not fitting:
-        why = f"this user sees no such key on {where or 'the token'}"
+        why = f"no such key is visible to this user on {where or 'the token'}"
         if name.reference:
             why = f"no key on {where or 'the token'} has this label, and key-references cannot be looked up here"
         raise Conflict(f"no key {name.text}", why, "hsmctl key list")
@@ -103,10 +103,8 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         key, public, _ = group_of(fitting[0], keys)
         fitting = [key, *public]
     if name.uri.is_shared:
-        why = "several objects had this class, id, label and fingerprint when it was printed"
-        raise Conflict(
-            f"cannot tell which object {name.text} is", why, f"hsmctl key rename {shell_word(name.text)} NEW"
-        )
+        why = "several objects had this class, id, label and fingerprint when this URI was printed"
+        raise Conflict(f"{name.text} is ambiguous", why, f"hsmctl key rename {shell_word(name.text)} NEW")
     serving = [key for key in fitting if key.identity.object_class in classes] if classes else fitting
     for wanted in classes:
         best = [key for key in serving if key.identity.object_class is wanted]
@@ -117,7 +115,9 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         has = ", ".join(sorted({str(key.identity.object_class) for key in fitting}))
         raise Conflict(f"cannot use {name.text}", f"it is a {has}", f"name a {' or a '.join(classes)}")
     if len(serving) > 1:
-        raise Conflict(f"{len(serving)} objects match {name.text}", _candidates(serving), "give the URI of one")
+        raise Conflict(
+            f"{len(serving)} objects match {name.text}", _candidates(serving), "specify one of them by its URI"
+        )
     return serving[0]
 
 

@@ -121,7 +121,7 @@ def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
                 f"--attr {name}", f"the imported key is a {half} key, not a {of} one", f"--attr {attribute}=BOOL"
             )
         if half == "public" and attribute in _HIDDEN:
-            raise UsageError(f"--attr {name}", "public keys do not have this attribute", "leave it out")
+            raise UsageError(f"--attr {name}", "public keys do not have this attribute", "omit it")
         found[f"{half}.{attribute}"] = value
     return found
 
@@ -155,7 +155,7 @@ def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterat
                 asked = f"{attribute}={str(value).lower()}"
                 yield f"{key.identity}: the token did not apply {asked}"
             elif (attribute, value) == ("sensitive", False):
-                yield f"{key.identity} is not sensitive: everyone with its user's PIN can read its value"
+                yield f"{key.identity} is not sensitive: anyone with the user's PIN can read its value"
 
 
 def parse_attributes(words: Iterable[str]) -> dict[str, bool]:
@@ -186,5 +186,5 @@ def _placed(name: str, halves: tuple[str, ...]) -> tuple[str, str]:
     """The half that an attribute belongs to, and its name."""
     half, _, attribute = name.rpartition(".")
     if half and half not in halves:
-        raise UsageError(f"--attr {name}", f"the key has no {half} half", f"--attr {halves[0]}.{attribute}=true")
+        raise UsageError(f"--attr {name}", f"the key pair has no {half} key", f"--attr {halves[0]}.{attribute}=true")
     return half or halves[0], attribute

@@ -143,6 +143,6 @@ def explain_missing(facts: TokenFacts, wanted: Sequence[str], instead: Sequence[
     """Explain which of the needed mechanisms the token lacks, and which alternatives it has."""
     wanted = [name for name in wanted if name.startswith("CLOUDHSM_") == facts.is_cloudhsm] or wanted
     named = [name for name in wanted if facts.offers(name)]
-    lacks = f"it lists {' and '.join(named)} but refuses it" if named else f"it has no {' or '.join(wanted)}"
+    lacks = f"it lists {' and '.join(named)} but rejects it" if named else f"it has no {' or '.join(wanted)}"
     others = [name for name in instead if facts.offers(name) and name not in wanted]
     return f"{lacks}; it has {', '.join(others) or 'no alternative'}"

@@ -187,7 +187,7 @@ def _attributes(part: str, separator: str, known: Sequence[str], text: str) -> d
             raise UsageError(
                 "the URI contains a PIN",
                 "it would be written to logs",
-                "configure where the PIN is read from in the context",
+                "configure the PIN's source in the context",
             )
         # Section 2.3 allows vendor attributes. An unknown one is refused, because the URI would match more than
         # intended.

@@ -143,8 +143,8 @@ def _reasons_against(
     """The possible reasons against using a key, and whether each applies."""
     label = text(key.identity.label)
     yield user.lower() == "kmsuser" or is_kms_label(label), "it belongs to kmsuser"
-    yield not any(fnmatchcase(label, pattern) for pattern in permission.patterns), "deep_allow does not name it"
-    yield guarded, "it may need a quorum, which only cloudhsm-cli on a client host shows"
+    yield not any(fnmatchcase(label, pattern) for pattern in permission.patterns), "it is not listed in deep_allow"
+    yield guarded, "it may require a quorum, which only cloudhsm-cli on a client host can report"
     yield "trusted" in key.attributes, "it is trusted"
     yield authority, "it has a CA certificate"
     wraps = [use for use in ("wrap", "unwrap") if use in key.attributes]
@@ -240,9 +240,9 @@ class _SignatureVerification:
                 return self._proved(key, proof, signature)
             case Proof(kind=ProofKind.SIGNATURE):
                 seen = (
-                    "its signature fits no public half" if self._candidates(key.identity) else "it has no public half"
+                    "its signature matches no public key" if self._candidates(key.identity) else "it has no public key"
                 )
-                return key.answering(Proof(ProofKind.NONE, reason=f"{seen} that any replica shows"))
+                return key.answering(Proof(ProofKind.NONE, reason=f"{seen} on any HSM or token"))
         return key
 
     def _candidates(self, identity: Identity) -> list[bytes]:

@@ -26,12 +26,12 @@ _WRONG_PIN = {
     Library.OTHER: "check the password before you try again: a few wrong attempts may lock the token",
 }
 _NOT_COMPARED = {
-    "CKR_PIN_LOCKED": "the user is locked; an admin unlocks it: hsmctl user unlock {user}",
-    "CKR_PIN_EXPIRED": "the PIN has expired; an admin sets a new one: hsmctl user change-password {user}",
+    "CKR_PIN_LOCKED": "the user is locked; ask an admin to run: hsmctl user unlock {user}",
+    "CKR_PIN_EXPIRED": "the PIN has expired; ask an admin to run: hsmctl user change-password {user}",
     "CKR_USER_PIN_NOT_INITIALIZED": "hsmctl cluster activate",
 }
 """The next step on CloudHSM if a login was refused for another reason than a wrong PIN."""
-_NEW_PIN = "the token's security officer sets a new PIN with the token's own tool, or with pkcs11-tool --init-pin"
+_NEW_PIN = "ask the token's security officer to set a new PIN, with the token's own tool or pkcs11-tool --init-pin"
 _ELSEWHERE = {
     "CKR_ATTRIBUTE_READ_ONLY": "the token does not allow this change; create a key with the attributes that you need",
     "CKR_KEY_UNEXTRACTABLE": "only keys that were created with --extractable can be wrapped",
@@ -46,7 +46,7 @@ _LINES, _LONGEST_LINE = 3, 200
 """How much of a library's error output an error shows."""
 _DIAGNOSIS = {
     Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
-    Library.OTHER: "-vv shows all that the library prints; hsmctl token show lists its mechanisms",
+    Library.OTHER: "add -vv to see the library's output; hsmctl token show lists its mechanisms",
 }
 
 
@@ -88,7 +88,12 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
         hint = _NOT_COMPARED.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
         return Denied(what, ckr, hint.format(user=user or "NAME"))
     if user and library is Library.OTHER:
-        return PinRefused(what, ckr, "with a user, the PIN is USER:PASSWORD as on CloudHSM; other tokens need no user")
+        return PinRefused(
+            what,
+            ckr,
+            "setting a user sends the PIN as USER:PASSWORD, which only CloudHSM expects; remove the user for "
+            "other tokens",
+        )
     return PinRefused(what, ckr, _WRONG_PIN[library])
 
 

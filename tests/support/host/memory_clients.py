@@ -85,7 +85,7 @@ class MemoryCluster:
         """Change every connected HSM, one after the other."""
         for hsm in self.reached():
             if self.cut_after == 0:
-                raise Unreachable("user create", "the connection ended before the answer", "look first")
+                raise Unreachable("user create", "the connection closed before the result arrived", "look first")
             if self.cut_after is not None:
                 self.cut_after -= 1
             change(self.users[hsm])  # type: ignore[operator]
@@ -286,11 +286,11 @@ class MemoryConsole:
         return ClientConfiguration(clusters=(entry,))
 
     def isolated(self, logins: Sequence[Login]) -> None:
-        raise Denied(f"{self.host} does not allow namespaces", "it is in memory")
+        raise Denied(f"{self.host} does not allow Linux namespaces", "it is in memory")
 
     def activate(self, password: Secret) -> None:
         if all(user.role != "unactivated-admin" for user in self.users()):
-            raise Conflict(f"{self._cluster_id} is activated already", "its admin has a password", "hsmctl user list")
+            raise Conflict(f"{self._cluster_id} is already activated", "its admin has a password", "hsmctl user list")
         self._cluster.each(lambda users: users.update(admin=Stored("admin", password.reveal())))
 
     @contextmanager
@@ -304,7 +304,7 @@ class MemoryConsole:
             held = self._cluster.users[hsm]
             if held[login.user].password != login.password.reveal():
                 held[login.user] = replace(held[login.user], failures=held[login.user].failures + 1)
-                raise PinRefused(f"user {login.user}", "the cluster refused the password", "hsmctl user list")
+                raise PinRefused(f"user {login.user}", "the cluster rejected the password", "hsmctl user list")
         yield MemorySession(self._cluster, login.user)
         self._cluster.tokens = {k: v for k, v in self._cluster.tokens.items() if v[0] != login.user}
 
