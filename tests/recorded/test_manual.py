@@ -1,4 +1,4 @@
-"""The manual names everything there is, and its examples run as printed."""
+"""The manual names everything there is, and its examples run and print what it shows."""
 
 import os
 import re
@@ -13,6 +13,7 @@ import pytest
 from hsmctl.screens.state.command_list import ALL
 
 import hsmctl
+from hsmctl.app.commands.help import _CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings_values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
@@ -23,6 +24,13 @@ MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
 TAKES_DOWN = re.compile(r"lab (down|reset)")
+ADD_KEYS = ("lab", "keys")
+"""These run last, because the others show the number of keys in a new lab."""
+VARIES = re.compile(
+    r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # ids
+    r"|\b[0-9a-f]{16,}\b|\b\d+\.\d+\.\d+\.\d+"  # ids of keys, addresses
+    r"|\d{4}-\d\d-\d\d|\b\d\d:\d\d(?::\d\d)?|\b[\d.]+ (?:ms|s|min)\b"  # times
+)
 CONTEXT = click.Context(root, info_name="hsmctl")
 
 
@@ -44,10 +52,10 @@ def choices(noun: str, verb: str, name: str) -> list[str]:
     return [str(each) for each in found.type.to_info_dict()["choices"]]
 
 
-def examples(text: str) -> list[str]:
-    """The lines that a reader types, block by block."""
+def examples(text: str) -> list[list[tuple[str, str]]]:
+    """The lines that a reader types, each with the output shown below it, block by block."""
     blocks = re.findall(r"```console\n(.*?)```", text, re.S)
-    return ["\n".join(re.findall(r"^\$ (.*)", block, re.M)) for block in blocks]
+    return [re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.M) for block in blocks]
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -75,7 +83,7 @@ def test_every_command_and_option_is_documented(name: str, command: click.Comman
     ("page", "words"),
     [
         ("net", FindingCode),
-        ("keys", choices("key", "lint", "rule")),
+        ("posture", choices("key", "lint", "rule")),
         ("security", choices("iam", "policy", "role")),
         ("output", [str(int(code)) for code in ExitCode]),
         ("configuration", [*_KEYS, *_TOKEN_KEYS, *_CLIENT_KEYS, *_UI_KEYS]),
@@ -86,6 +94,20 @@ def test_every_command_and_option_is_documented(name: str, command: click.Comman
 def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
     named = set(re.findall(r"[\w-]+", PAGES[page]))
     assert not [word for word in words if word not in named]
+
+
+def test_help_and_the_readme_list_every_page_in_the_same_order() -> None:
+    listed = [name for names in _CHAPTERS.values() for name in names]
+    assert sorted(listed) == sorted(PAGES)
+    assert re.findall(r"\(hsmctl/manual/([\w-]+)\.md\)", TEXTS["README"].partition("## Manual")[2]) == listed
+
+
+@pytest.mark.parametrize("name", TEXTS)
+def test_every_link_leads_to_a_file_and_every_topic_exists(name: str) -> None:
+    folder = MANUAL if name in PAGES else MANUAL.parents[1]
+    assert not [link for link in re.findall(r"\]\(([\w./-]+)\)", TEXTS[name]) if not (folder / link).exists()]
+    known = {*PAGES, *root.list_commands(CONTEXT), "schema"}
+    assert set(re.findall(r"hsmctl\s+help\s+([a-z][\w-]*)", TEXTS[name])) <= known
 
 
 def test_every_check_is_listed() -> None:
@@ -107,7 +129,7 @@ def test_every_variable_is_documented() -> None:
 
 @pytest.mark.parametrize("name", TEXTS)
 def test_every_example_is_a_command_with_options_that_it_takes(name: str) -> None:
-    for line in "\n".join(examples(TEXTS[name])).splitlines():
+    for line in (line for block in examples(TEXTS[name]) for line, _ in block):
         for typed in re.findall(r"(?:^|\$\(|\s)hsmctl ([^|)]*)", line):
             parse(shlex.split(typed.replace("cluster init -", "cluster init run -"), comments=True))
 
@@ -139,29 +161,51 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
     with subprocess.Popen(command, env=found, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout.readline()
-            subprocess.run(["hsmctl", "lab", "up", "--seed-keys", "24"], env=found, check=True, capture_output=True)
+            subprocess.run(["hsmctl", "lab", "up"], env=found, check=True, capture_output=True)
             yield found
             subprocess.run(["hsmctl", "lab", "reset", "--yes"], env=found, check=True, capture_output=True)
         finally:
             server.kill()
 
 
-@pytest.mark.parametrize("name", ["README", *(name for name in PAGES if name != "commands")])
+@pytest.mark.parametrize("name", [*(name for name in TEXTS if name not in ("commands", *ADD_KEYS)), *ADD_KEYS])
 def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, str], tmp_path: Path) -> None:
-    lines = [line for block in examples(TEXTS[name]) if runs(block) for line in block.splitlines()]
-    told = "".join(f"{line}\necho {shlex.quote(line)} ended with $? >&3\n" for line in lines)
-    script = ["bash", "-c", f"exec 3>ended\n{told}"]
-    done = subprocess.run(script, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False)
-    ended = (tmp_path / "ended").read_text().splitlines()
-    wanted = [f"{line} ended with {expected(line)}" for line in lines]
-    assert ended == wanted, done.stderr
+    blocks = examples(TEXTS[name])
+    assert not [line for block in blocks if not runs(block) for line, shown in block if shown], "output is not checked"
+    steps = [step for block in blocks if runs(block) for step in block]
+    script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
+    subprocess.run(["bash", "-c", script], env=environment, cwd=tmp_path, check=True)
+    for n, (line, shown) in enumerate(steps):
+        printed = (tmp_path / f"{n}.printed").read_text()
+        assert (tmp_path / f"{n}.code").read_text().strip() == expected(line), f"$ {line}\n{printed}"
+        assert not shown or matches(shown, printed), f"$ {line}\n{printed}"
 
 
-def runs(block: str) -> bool:
+@pytest.mark.parametrize(
+    ("shown", "same"),
+    [
+        ("× 1 key is missing on hsm-aa5i7xjjx7a since 14:08\n  Next  wait", True),
+        ("× 1 key is missing …", True),
+        ("× 1 key is missing", False),
+        ("× 2 keys are missing …", False),
+        ("✓ 1 key is missing …", False),
+    ],
+)
+def test_shown_output_may_differ_only_in_ids_times_and_what_it_leaves_out(shown: str, same: bool) -> None:
+    assert matches(shown, "× 1 key is missing on hsm-mtbqym4hu3x\n  since 09:15\n  Next    wait\n") is same
+
+
+def runs(block: list[tuple[str, str]]) -> bool:
     """Whether every command of the block is about the lab, or needs none."""
-    ours = [line for line in block.splitlines() if "hsmctl" in line]
-    in_lab = all(re.search(r"--lab|hsmctl (lab|explain) ", line) for line in ours)
-    return bool(ours) and in_lab and not TAKES_DOWN.search(block)
+    ours = [line for line, _ in block if "hsmctl" in line]
+    in_lab = all(re.search(r"--lab|hsmctl (lab|explain|integration guide|posture verify) ", line) for line in ours)
+    return bool(ours) and in_lab and not any(map(TAKES_DOWN.search, ours))
+
+
+def matches(shown: str, printed: str) -> bool:
+    """Whether this is all of the output, apart from spacing, ids and times; `…` stands for any text."""
+    wanted, found = ("".join(VARIES.sub("*", " ".join(text.split())).split()) for text in (shown, printed))
+    return re.fullmatch(".*".join(map(re.escape, wanted.split("…"))), found) is not None
 
 
 def expected(line: str) -> str:

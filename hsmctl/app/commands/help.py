@@ -20,13 +20,18 @@ from hsmctl.cli.view import Page, View
 
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
-    "Begin": ("installation", "first-look", "first-cluster", "configuration", "ui", "lab"),
-    "Daily work": ("sync", "verdicts", "net", "initialization", "changes", "keys", "users"),
-    "Monitoring": ("monitoring", "runbook", "fleets"),
-    "More": (),
-    "Reference": ("commands", "output", "environment", "limits", "figures", "maintaining"),
-}
-"""The order in which pages are listed; those that are not named here belong to "More"."""
+    "Get started": ("installation", "tour", "first-look", "first-cluster", "ui"),
+    "Daily work": ("clusters", "sync", "net", "keys"),
+    "Monitoring": ("monitoring", "fleets", "runbook"),
+    "Administration": ("changes", "client-hosts", "users", "initialization", "recovery", "posture", "security"),
+    "Applications": ("integrations", "kms-choose", "kms"),
+    "Automation and teams": ("unattended", "terraform", "team"),
+    "Reference": (
+        "troubleshooting", "commands", "configuration", "environment", "output", "verdicts", "tokens", "lab", "limits",
+        "figures", "maintaining",
+    ),
+}  # fmt: skip
+"""The order in which pages are listed, here and in the README."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +41,7 @@ class Topic:
     topic: str
     title: str
     says: str
-    """The question that the page answers, in one sentence."""
+    """What the page is for, in one sentence."""
 
 
 @verb("help", "hsmctl help", "hsmctl help sync check", "hsmctl help schema cluster.list", limit="")
@@ -109,11 +114,10 @@ def _help_of_command(words: Sequence[str]) -> str:
 
 def _lines(found: tuple[Topic, ...], page: Page) -> Iterator[str]:
     says = {each.topic: re.sub(r"[`*]", "", each.says) for each in found}
-    others = [name for name in says if not any(name in names for names in _CHAPTERS.values())]
     indent = max(map(len, says)) + 4
     for chapter, names in _CHAPTERS.items():
         yield f"{chapter}:"
-        for name in (each for each in names or others if each in says):
+        for name in (each for each in names if each in says):
             yield from wrapped(f"  {name}", says[name].split(), page.width or sys.maxsize, indent)
         yield ""
     yield "Read a page with: hsmctl help TOPIC"
