@@ -44,7 +44,7 @@ def main() -> None:
         subprocess.run([HSMCTL, "lab", "fault", "inject", "cloud-slow", "--seconds", "2"], check=True, env=env)
         first_frame(env)
     for scene, what in (
-        ("overview", "overview of 32 HSMs with 16,666 keys and 32 problems (goal 16 ms)"),
+        ("overview", "overview of 32 HSMs with 16,666 keys (goal 16 ms)"),
         ("matrix", "matrix of 32 x 16,666 = 533,312 cells (goal 16 ms)"),
         ("keys", "key browser of 16,666 rows (goal 16 ms)"),
         ("hang", "matrix while an HSM hangs for 60 s and AWS throttles (goal 50 ms)"),
@@ -104,10 +104,8 @@ def keys(scene: str, what: str) -> None:
         fd,
     ):
         wait_for(fd, b"READY", 120)
-        began = cpu(pid)
-        times = [
-            press(fd, b"j" if count % 40 < (20 if scene == "overview" else 30) else b"k") for count in range(PRESSES)
-        ]
+        began, moves = cpu(pid), b"jk" if scene == "overview" else b"j" * 30 + b"k" * 10
+        times = [press(fd, moves[count % len(moves) :][:1]) for count in range(PRESSES)]
         each = (cpu(pid) - began) / PRESSES
         memory = int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
     report(what, times, f"; {each * 1000:.1f} ms of CPU a key, {memory:.0f} MiB")
@@ -207,7 +205,7 @@ def child(scene: str) -> None:
             await until_true(lambda: isinstance(self.screen, BaseScreen) and len(self.screen.table.rows.items) > 0)
             if scene in ("matrix", "hang"):
                 self.screen.action_all()
-            await until_true(lambda: self.screen.table.counts[0] > (9 if scene == "overview" else 900))
+            await until_true(lambda: self.screen.table.counts[0] > (1 if scene == "overview" else 900))
             os.write(2, b"\x1b]0;READY\x07")  # the title of the terminal
 
     def answered(check) -> int:  # noqa: ANN001 - a Check
@@ -237,6 +235,8 @@ def world_of(scene: str):  # noqa: ANN201 - a World of the tests, and how many H
     world.tokens.held = {each.hsm_id: list(world.keys) for each in hsms}
     for index, each in enumerate(hsms):
         world.tokens.held[each.hsm_id].pop(7 * index)
+    if scene == "overview":
+        world.estate.sick = {each.hsm_id for each in hsms[:3]}
     if scene == "hang":
         opened = world.tokens.open
 

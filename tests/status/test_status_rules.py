@@ -167,6 +167,13 @@ def test_every_problem_has_a_finding(change: dict[str, object], topic: str, seve
     assert says in found.says
 
 
+@pytest.mark.parametrize(("verdict", "topics"), [("blocked", ["reach"]), ("reachable", ["keys"])])
+def test_a_client_whose_path_is_blocked_is_one_problem(verdict: str, topics: list[str]) -> None:
+    coverage = Ok(judge(counted(host="app1", connected=2)))
+    found = judged(replace(WELL, coverage=coverage, reach=Ok(ClientReach(verdicts={"app1": verdict}))))
+    assert [each.topic for each in found.problems] == topics
+
+
 @pytest.mark.parametrize(
     ("state", "severity"),
     [("connected", "ok"), ("disconnected", "warning"), ("failed", "critical"), ("odd", "unknown")],
