@@ -281,7 +281,12 @@ class KeyChange(Service):
             f"since {known.at:%Y-%m-%d %H:%M} UTC only" if known else "this machine has no record that it was disabled"
         )
         fix = "hsmctl key disable KEY, or --now REASON"
-        return Precondition(what=what, holds=False, grade=Grade.REPORTED, why=why, fix=fix, waiver="--now", waived=now)
+        problem = f"{uri} must be disabled for {QUARANTINE.days} days first" + (
+            f" (disabled since {known.at:%Y-%m-%d %H:%M} UTC)" if known else ""
+        )
+        return Precondition(
+            what=what, holds=False, grade=Grade.REPORTED, why=why, problem=problem, fix=fix, waiver="--now", waived=now
+        )
 
     def _attribute_plan(
         self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], warning: str

@@ -368,9 +368,9 @@ class KeyScreen(ClusterBaseScreen):
         elif unchecked and self.fleet.check(self.cluster).running:
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
-            verdict = Mark.UNPROVEN, "not checked", "No lint findings. Press c to check that every HSM has every key."
+            verdict = Mark.UNPROVEN, "not checked", "Press c to check that every HSM has every key."
         elif rows.rows:
-            verdict = Mark.REPORTED, "passed", "No lint findings, and every HSM has these keys"
+            verdict = Mark.REPORTED, "passed", "Every HSM has these keys"
         else:
             verdict = (
                 (Mark.PENDING, "reading", "Reading the keys") if inventory.keys else (Mark.UNPROVEN, "empty", "No keys")

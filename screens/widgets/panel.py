@@ -42,7 +42,7 @@ class Panel(Widget):
     def note(self, note: str) -> None:
         """Set the note."""
         if note != self._note:
-            self._note, self._edge = note, Region(-1, self.size.height, self.outer_size.width, 1)
+            self._note, self._edge = note, Region(-1, self.outer_size.height - 2, self.outer_size.width, 1)
             self.border_subtitle = Content(printable(note))
 
     def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:

@@ -230,7 +230,7 @@ async def test_the_place_shows_a_problem_and_plans_its_repair(world) -> None:
     del world.host.files[f"{WEB}/openssl.cnf"]
     async with staged(world.hsmctl(folder=world.folder), (120, 40), every=0) as stage:
         await stage.press("W")
-        await stage.sees("1 error", "openssl.cnf is missing", "fix: hsmctl integration apply web")
+        await stage.sees("1 error", "openssl.cnf is missing", "integration apply web")
         stage.app.session.arming.arm()
         await stage.enter("apply web --host app1")
-        await stage.sees("update web on app1", "restart nginx")
+        await stage.sees("Update web on app1", "Restart nginx")

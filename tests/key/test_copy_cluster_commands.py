@@ -61,7 +61,7 @@ def test_a_copy_that_disappears_is_an_error(world: ClusterWorld) -> None:
     world.real["beta"].objects.destroy(copy)
     ran = world.run("operation", "resume", operation)
     assert ran.code == ExitCode.CONFLICT
-    assert "is gone" in ran.err
+    assert "no longer exists" in ran.err
 
 
 def test_a_complete_copy_names_every_hsm(world: ClusterWorld) -> None:

@@ -69,7 +69,7 @@ def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
     assert [(each["rule"], each["keys"]) for each in told["unjudged"]] == [("KY-09", 5)]
     assert {each["rule"]: each["outcome"] for each in told["rules"]}["KY-09"] == "unjudged"
     line = hsmctl(world, "key", "lint", "-o", "nagios")
-    assert (line.code, line.out.startswith("LAB KEY UNKNOWN - nothing found")) == (3, True)
+    assert (line.code, line.out.startswith("LAB KEY UNKNOWN - No findings")) == (3, True)
     assert "unjudged=5" in line.out
 
 

@@ -116,7 +116,7 @@ def test_replicas_without_the_new_key_are_named() -> None:
 def test_a_used_label_or_id_is_refused(spec: KeySpec) -> None:
     here = world.World()
     hsmctl = here.hsmctl()
-    with pytest.raises(Conflict, match="is taken"):
+    with pytest.raises(Conflict, match="is already in use"):
         hsmctl.use(Keys).generate(hsmctl.replicas(hsmctl.account.only(None)), spec, seconds=3)
     assert len(here.tokens.held[world.HSMS[0]]) == len(here.keys)
 

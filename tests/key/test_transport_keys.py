@@ -128,9 +128,12 @@ def test_the_keys_of_a_running_command_are_kept(tmp_path: Path) -> None:
 
 def test_a_vanished_transport_key_is_a_conflict(tmp_path: Path) -> None:
     transport, vault = command(MemoryJournal(), tmp_path), Vault("1111")
-    with pytest.raises(Conflict, match="transport key is gone"), transport.temporary(ALPHA, vault.token) as name:
+    with (
+        pytest.raises(Conflict, match="transport key no longer exists"),
+        transport.temporary(ALPHA, vault.token) as name,
+    ):
         transport.unwrap_aes_key(vault.token, b"sealed", "sha1", name)
-    with pytest.raises(Conflict, match="is gone"), transport.temporary(ALPHA, vault.token):
+    with pytest.raises(Conflict, match="no longer exists"), transport.temporary(ALPHA, vault.token):
         vault.destroy(aes("vanished"))
 
 

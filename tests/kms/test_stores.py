@@ -90,7 +90,7 @@ def test_without_a_client_host_the_user_is_unknown_and_its_password_can_be_typed
     assert "? cannot check that" in world.run("kms store preflight", 6).out
     assert "--ask-password" in world.run("kms store create orders", 5).err
     world.run("kms store create orders --ask-password")
-    assert "UNKNOWN whether kmsuser is on every HSM" in world.run("kms store connect").err
+    assert "could not check whether kmsuser is on every HSM" in world.run("kms store connect").err
     assert world.tried == [KNOWN_PASSWORD]
 
 

@@ -38,7 +38,7 @@ def test_a_manifest_needs_its_signer_its_user_and_its_bytes(tmp_path):
     assert "its signing key" in elsewhere.run(*words[:-2]).err
     assert "a different crypto user" in elsewhere.run(*words, context=replace(lab_context(), user="bob")).err
     file.write_text(file.read_text().replace("kek-1", "kek-9"))
-    assert "it was changed" in elsewhere.run(*words).err
+    assert "it was modified" in elsewhere.run(*words).err
 
 
 def test_a_copy_replaces_an_earlier_one_and_never_the_signing_key(tmp_path):

@@ -105,10 +105,10 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.sees("× A key with this label exists")
         await stage.sees_line("$ hsmctl --lab key generate aes cluster-a2b3c4d5e6f --label db-kek-000")
         await stage.pilot.press("ctrl+j")
-        await stage.sees_line("×", "is taken")
+        await stage.sees_line("×", "is already in use")
         await _fill(stage, label="brand-new")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("✓ seen on 3 replicas", "brand-new")
+        await stage.sees("✓ Present on hsm-", "brand-new")
         await stage.pilot.press("escape")
         await stage.sees("6 secret keys", "brand-new")
 
@@ -148,7 +148,7 @@ async def test_a_form_asks_again_when_the_time_for_changes_is_over() -> None:
         await stage.pilot.press("ctrl+j")
         await stage.sees("Allow changes for 10 min?")
         await stage.pilot.press("enter")
-        await stage.sees("✓ seen on 3 replicas")
+        await stage.sees("✓ Present on hsm-")
 
 
 async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:

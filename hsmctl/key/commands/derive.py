@@ -194,7 +194,7 @@ def _derived_lines(derived: KeyDerived, page: Page) -> Iterator[str]:
     yield ""
     yield f"{Mark.REPORTED.glyph} seen on {', '.join(derived.seen_on)}; {derived.algorithm} with {derived.key}"
     if derived.missing_on:
-        yield f"{Mark.BAD.glyph} not seen in time on {', '.join(derived.missing_on)}"
+        yield f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(derived.missing_on)}"
     if derived.coverage:
         yield derived.coverage.line
 

@@ -85,14 +85,14 @@ def _clean(lab: FaultyLab) -> Iterator[None]:
 @pytest.mark.parametrize("bend", SINGLE, ids=lambda bend: f"{bend.fault} {bend.label}")
 def test_a_fault_of_a_key_is_named_exactly(lab: FaultyLab, bend: Bend) -> None:
     lab.inject(bend.fault, bend.hsm, key=bend.label)
-    assert lab.named() == expected([bend], lab.ids())
+    assert lab.named() == expected([bend], lab.ids(), live=True)
 
 
 @pytest.mark.parametrize("hsm", [MAKER, 1])
 def test_a_key_made_behind_a_cut_is_missing_until_it_ends(lab: FaultyLab, hsm: int) -> None:
     lab.inject(CUT, hsm)
     lab.generate(lab.hsms()[MAKER], KeyKind.AES, "192", f"late {hsm}")
-    meant = expected([Bend(CUT, LATE, hsm)], lab.ids())
+    meant = expected([Bend(CUT, LATE, hsm)], lab.ids(), live=True)
     assert lab.named() == {(f"late {hsm}", half): cells for (_, half), cells in meant.items()}
 
 
@@ -101,9 +101,9 @@ def test_faults_last_over_a_restart_and_go_one_by_one(lab: FaultyLab) -> None:
     first, *_ = [lab.inject(bend.fault, bend.hsm, key=bend.label) for bend in bends]
     lab.program.stop()
     lab.start()
-    assert lab.named() == expected(bends, lab.ids())
+    assert lab.named() == expected(bends, lab.ids(), live=True)
     lab.clear(first)
-    assert lab.named() == expected(bends[1:], lab.ids())
+    assert lab.named() == expected(bends[1:], lab.ids(), live=True)
 
 
 def test_a_fault_clears_automatically(lab: FaultyLab) -> None:

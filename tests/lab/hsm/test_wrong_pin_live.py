@@ -57,7 +57,7 @@ def test_one_attempt_then_none_until_the_secret_changes_or_it_is_reset(lab: Live
 
     assert (code, again, sorted(failures(lab))) == (4, 4, [0, 0, 1])
     assert sum("CKR_PIN_INCORRECT" in error for error in errors) == 1
-    assert sum("so it is not tried again" in error for error in errors) == 2
+    assert sum("hsmctl does not retry it" in error for error in errors) == 2
     assert hsmctl(lab, "login", "reset", "ops_cu")[0] == 0
     assert hsmctl(lab, "sync", "check", "--via", "lab-node")[0] == 4
     assert sum(failures(lab)) == 2

@@ -79,12 +79,12 @@ def halves(label: str) -> tuple[str, ...]:
     return ("private-key", "public-key") if label in ("rsa", "ec") else ("secret-key",)
 
 
-def expected(bends: Sequence[Bend], replicas: Sequence[str]) -> Named:
+def expected(bends: Sequence[Bend], replicas: Sequence[str], *, live: bool = False) -> Named:
     """The findings that a check must report, derived from the meaning of the faults, not from stored bytes."""
     found: dict[tuple[str, str], dict[str, Cell]] = {}
     for label in (*LABELS, LATE):
         for half in halves(label):
-            cells = dict(zip(replicas, _cells(_states(bends, label, half, len(replicas))), strict=True))
+            cells = dict(zip(replicas, _cells(_states(bends, label, half, len(replicas), live)), strict=True))
             if bad := {name: cell for name, cell in cells.items() if cell}:
                 found[label, half] = bad
     return found
@@ -103,7 +103,7 @@ _State = tuple[int, bool] | None
 """The number of a copy's key value (0 is the original) and whether it is extractable; None if it is missing."""
 
 
-def _states(bends: Sequence[Bend], label: str, half: str, count: int) -> list[_State]:
+def _states(bends: Sequence[Bend], label: str, half: str, count: int, live: bool) -> list[_State]:
     states: list[_State] = [(0, False)] * count
     for number, bend in enumerate(bends, 1):
         for place in range(count):
@@ -114,8 +114,8 @@ def _states(bends: Sequence[Bend], label: str, half: str, count: int) -> list[_S
                 continue
             if bend.fault in ("key-missing", "key-sole"):
                 states[place] = None
-            elif bend.fault == "key-different" and (label, half) != ("ec", "private-key"):
-                # A private EC key shows nothing of its value, so only using it finds the difference.
+            elif bend.fault == "key-different" and (live or (label, half) != ("ec", "private-key")):
+                # A stored private EC key shows nothing of its value; a running HSM adds its point.
                 states[place] = (number, state[1])
             elif bend.fault == "key-attribute" and half != "public-key":
                 states[place] = (state[0], True)
