@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
@@ -124,7 +124,7 @@ class OverviewScreen(ClusterBaseScreen):
     def show(self) -> None:
         """Show the current data."""
         cluster, status, now = self.cluster, self._status, self.session.connection.clock.now
-        self.verdict.draw(self._verdict)
+        self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self._problems())
         if self.problem and self.focused is None:
             self.set_focus(self.table)
