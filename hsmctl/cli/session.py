@@ -137,6 +137,12 @@ class Session:
         words = [word for option, value in chosen.items() if value for word in (option, value)]
         return shlex.join(["--lab", *words] if flags.lab else words)
 
+    def suggest(self, *words: str) -> None:
+        """Name the command to run next, on standard error; other formats than tables, and forms, get none."""
+        if self.out.format in (Format.TABLE, Format.WIDE) and self.hand_over is None:
+            self.out.flush()
+            self.out.say(f"next: hsmctl {shlex.join(filter(None, words))} {self.context_options()}".strip())
+
     @property
     def names_lab(self) -> bool:
         """Whether this run uses the lab; without a connection, as chosen by options and environment."""

@@ -115,7 +115,7 @@ class KeyCopy(Service):
                 *check_keys(whole, there.keys),
             ),
             warnings=tuple(
-                f"the private key {key.identity} is not copied; name it to copy the pair"
+                f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
                 for key in other_halves(whole, here.keys)
             ),
         )
@@ -313,7 +313,8 @@ def _find_unchanged(token: Token, key: Key, where: Replica) -> Key:
     """
     present = _find_one(token, key)
     if key.material is not None and present.material != key.material:
-        raise Conflict(f"{key.identity} on {where.name}", "it is not the key that was shown", "start the command again")
+        why = f"the key on {where.name} was replaced after the plan was made"
+        raise Conflict(f"cannot copy {key.identity}", why, "run the command again")
     return present
 
 
@@ -321,7 +322,7 @@ def _find_one(token: Token, key: Key) -> Key:
     identity = key.identity
     found = token.objects.find(_search_attributes(key))
     if len(found) != 1:
-        raise Conflict(f"cannot find {identity}", f"{len(found)} objects match", "hsmctl key list")
+        raise Conflict(f"cannot find {identity}", f"{len(found)} objects match instead of one", "hsmctl key list")
     return found[0]
 
 

@@ -54,6 +54,7 @@ def test_reset_of_one_user_keeps_the_others(folder: Path) -> None:
         f"Cleared the failed login of ops_cu on {CLUSTER} (rejected by {HSMS[0]}); the next command will try "
         "the PIN again\n"
     )
+    assert ran.err.startswith(f"next: hsmctl user list {CLUSTER}")
     assert hsmctl(World(), "login", "status", "-o", "name", folder=folder).out == "app_cu\n"
     assert world.journal.written == [
         {"kind": "login-reset", "logins": [{"realm": CLUSTER, "user": "ops_cu", "refused_by": HSMS[0]}]}

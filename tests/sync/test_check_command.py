@@ -89,6 +89,14 @@ def test_an_unreadable_replica_is_named_with_its_reason() -> None:
     assert f"?  {HSMS[0]}  eu-central-1a     –  no answer in 10 s" in hsmctl(unreadable(HSMS[0]), "sync", "check").out
 
 
+def test_an_incomplete_check_of_lab_nodes_names_the_next_command() -> None:
+    check = ("--lab", "sync", "check", "--via", "lab-node")
+    said = hsmctl(unreadable(HSMS[0]), *check).err
+    assert said.startswith("next: hsmctl sync check cluster-")
+    assert said.endswith(" --lab\n")
+    assert hsmctl(unreadable(HSMS[0]), *check, "-o", "json").err == ""
+
+
 def test_another_account_is_denied_before_any_hsm_is_asked() -> None:
     world = missing()
     world.aws.account = "999999999999"

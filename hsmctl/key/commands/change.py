@@ -140,13 +140,13 @@ def set_attributes(
     told = parse_attributes(attributes)
     if pair and any("." in each for each in told):
         raise UsageError(
-            "--pair takes attributes without a half",
-            "each half gets those that it can have",
+            "--pair does not take the prefixes public. and private.",
+            "each key of the pair gets the attributes that apply to it",
             "such as: sign=false verify=false",
         )
     if any(each.startswith("public.") for each in told) and names[0].uri.object_class is not ObjectClass.PUBLIC:
         raise UsageError(
-            "public.NAME", "key set changes one object", "name the public key: 'pkcs11:object=LABEL;type=public'"
+            "cannot set public.NAME", "key set changes only the key that you name", "name the public key: 'pkcs11:object=LABEL;type=public'"
         )
     wanted = {attribute.rpartition(".")[2]: value for attribute, value in told.items()}
     return run_change(
@@ -236,7 +236,7 @@ def copy_keys(
         wanted = _choose_keys(choice, keys, terms)[0] if keys or terms else None
         return _replicate(session, options, wanted, (source, target), client, admin)
     if client or admin != ADMIN_NAME:
-        raise UsageError("--client and --admin", "they apply only to a clone", "add --replicate")
+        raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
     pick, names = _choose_keys(choice, keys, terms)
     _token_of_all(choice, names)
 
@@ -352,7 +352,7 @@ def _choose_keys(
     """The function that chooses the keys, by names or by filter, and the names."""
     if bool(names) == bool(terms.strip()):
         raise UsageError(
-            "which keys?", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
+            "cannot choose keys", "give key names or --filter, but not both", "such as: hsmctl key delete old-kek"
         )
     if names:
         wanted_keys = [choice.key_name(name) for name in names]
@@ -369,7 +369,7 @@ def _with_halves(pick: ChooseKeys) -> ChooseKeys:
     def whole(keys: Sequence[Key]) -> list[Key]:
         chosen = pick(keys)
         for key in with_unknown_half(chosen, keys):
-            why = "the token does not show which key belongs to it"
+            why = "the token does not show which keys form the pair"
             raise Conflict(f"cannot find the other half of {key.identity}", why, "name both halves, without --pair")
         # Public keys last: if the token refuses to change a private key, its pair stays whole.
         return sorted(
@@ -454,7 +454,7 @@ def _cluster_of(session: Session, name: str) -> str:
     name = token_name(context, name)
     for entry in context.tokens:
         if entry.name == name and not entry.cluster:
-            raise UsageError(f"cannot replicate with {name}", "this token names no cluster", "leave --replicate out")
+            raise UsageError(f"cannot replicate with {name}", "this token has no cluster setting", "omit --replicate")
         if entry.name == name:
             return entry.cluster
     if is_id(name):

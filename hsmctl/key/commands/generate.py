@@ -28,6 +28,7 @@ from hsmctl.token.rules.key_purpose import (
     parse_attributes,
     with_secret_defaults,
 )
+from hsmctl.token.rules.replica import Replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,12 +116,24 @@ def generate_key(
         replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate
     )
     code = ExitCode.PARTIAL if made.late else ExitCode.OK
-    return session.show(
+    shown = session.show(
         MADE,
         created_document(made),
         warnings=tuple(attribute_warnings(with_secret_defaults(told, extractable=extractable), made.keys)),
         code=code,
     )
+    suggest_after_creation(choice, replicas[0], made)
+    return shown
+
+
+def suggest_after_creation(choice: TokenChoice, replica: Replica, made: CreatedKeys) -> None:
+    """Name the command that lists new objects, or that finds out why an HSM lacks them."""
+    if made.late:
+        choice.session.suggest("sync", "check", replica.cluster_id)
+    elif replica.cluster_id and not choice.name:
+        choice.session.suggest("key", "list", replica.cluster_id)
+    else:
+        choice.session.suggest("key", "list", choice.cluster or "", "--on", choice.name or replica.name)
 
 
 def _spec(

@@ -19,7 +19,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
-from hsmctl.key.commands.generate import parse_id
+from hsmctl.key.commands.generate import parse_id, suggest_after_creation
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.import_export import KeyMove
@@ -203,14 +203,17 @@ def show_imported(
     wanted: ImportOptions | None = None,
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
-    seen = session.connection.use(Keys).seen((key,), choice.whole_cluster(), seconds=choice.seconds)
+    replicas = choice.whole_cluster()
+    seen = session.connection.use(Keys).seen((key,), replicas, seconds=choice.seconds)
     row = key_row(key, fingerprint=seen.fingerprint(key))
     shown = ImportedKey(
         key=row, source=source, seen_on=seen.seen_on, missing_on=seen.missing_on, coverage=seen.coverage
     )
     code = ExitCode.PARTIAL if seen.late else ExitCode.OK
     asked = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable) if wanted else {}
-    return session.show(view, shown, warnings=tuple(attribute_warnings(asked, [key])), code=code)
+    ended = session.show(view, shown, warnings=tuple(attribute_warnings(asked, [key])), code=code)
+    suggest_after_creation(choice, replicas[0], seen)
+    return ended
 
 
 def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str) -> None:

@@ -8,6 +8,7 @@ from datetime import datetime
 
 import click
 
+from hsmctl.aws.cluster import is_id
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.cli.session import Session
@@ -43,7 +44,11 @@ def reset(session: Session, user: str | None) -> int:
 
     Five wrong PINs lock the user on the HSMs.
     """
-    return session.show_local(RESET, _rows(session.without_context.use(RefusedLogins).reset(user)))
+    cleared = _rows(session.without_context.use(RefusedLogins).reset(user))
+    code = session.show_local(RESET, cleared)
+    for realm in dict.fromkeys(row.realm for row in cleared):
+        session.suggest(*(("user", "list", realm) if is_id(realm) else ("key", "list", "--on", realm)))
+    return code
 
 
 noun = Noun("login", "Show and clear hsmctl's failed-login guard.", status, reset)

@@ -16,7 +16,7 @@ from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, docume
 from hsmctl.sync.commands.each_hsm import check_each_hsm
 from hsmctl.sync.commands.run_check import checked, deep_nonce
 from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
-from hsmctl.sync.rules.comparison import Report
+from hsmctl.sync.rules.comparison import Report, SyncVerdict
 
 
 @verb(
@@ -129,7 +129,12 @@ def check_sync(
         _save(keep, report, session)
     demand = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
     answer = document(report, demand, drift, session.connection.aws.requests)
-    return session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
+    code = session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
+    if via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
+        # Keys that are changing need only time; for any other gap, the evidence of the cluster names the cause.
+        again = ("--via", LAB_NODE) if report.unsettled and not report.unreadable else ()
+        session.suggest("sync", "check", next((each.replica.cluster_id for each in report.readings), ""), *again)
+    return code
 
 
 _MODULES = {
