@@ -81,7 +81,7 @@ class Capacities(Service):
     def _asymmetric(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         """No metric counts them. Keys that the crypto user cannot see may all be asymmetric."""
         total, _ = self._metric(cluster, KEY_METRIC)
-        bound = measured(replace(base, note="upper bound (all keys are counted)"), total)
+        bound = measured(replace(base, note="at most this many; the count includes symmetric keys"), total)
         if bound.level is OK:
             return bound
         if (login := self.connection.stored_login()) is None:

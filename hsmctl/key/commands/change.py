@@ -146,7 +146,9 @@ def set_attributes(
         )
     if any(each.startswith("public.") for each in told) and names[0].uri.object_class is not ObjectClass.PUBLIC:
         raise UsageError(
-            "cannot set public.NAME", "key set changes only the key that you name", "name the public key: 'pkcs11:object=LABEL;type=public'"
+            "cannot set public.NAME",
+            "key set changes only the key that you name",
+            "name the public key: 'pkcs11:object=LABEL;type=public'",
         )
     wanted = {attribute.rpartition(".")[2]: value for attribute, value in told.items()}
     return run_change(

@@ -228,11 +228,11 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
     if imported.warning:
         session.out.say(f"warning: {imported.warning}")
     if imported.object_class in (ObjectClass.PRIVATE, ObjectClass.SECRET):
-        session.out.say(f"note: {imported.says}: the key is now in the HSM, but any copy of the file still exposes it")
+        session.out.say("note: the key is now in the HSM, but any copy of the file still exposes it")
 
 
 def _imported_lines(brought: ImportedKey, page: Page) -> list[str]:
-    seen = f"{Mark.REPORTED.glyph} Present on {', '.join(brought.seen_on)}; imported from {brought.source}"
+    seen = f"{Mark.REPORTED.glyph} Present on {', '.join(brought.seen_on)}; imported: {brought.source}"
     missing = (
         [f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(brought.missing_on)}"]
         if brought.missing_on

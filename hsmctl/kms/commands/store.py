@@ -23,7 +23,9 @@ from hsmctl.kms.rules.store import FAILED, cause, next_command, store_mark
 from hsmctl.kms.store_checks import StoreChecks
 
 _MARKS = {"met": Mark.REPORTED, "not met": Mark.BAD, "unknown": Mark.UNREADABLE}
-_NOT_CHECKED = "Not checked: the password of kmsuser, other logins as kmsuser, and whether it ever had MFA"
+_NOT_CHECKED = (
+    "Not checked: the password of kmsuser, whether anyone else is logged in as kmsuser, and whether it ever had MFA"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

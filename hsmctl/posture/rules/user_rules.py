@@ -26,7 +26,7 @@ def admins(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
         yield _unread(report)
         return
     names = [user.name for user in _usable(report.evidence.users) if user.role == Role.ADMIN]
-    says = f"{counted(len(names), 'admin')} can log in on every HSM"
+    says = f"{'only ' if len(names) == 1 else ''}{counted(len(names), 'admin')} can log in on every HSM"
     yield kept(f"{says}: {', '.join(names)}") if len(names) > 1 else broken(says, fix=_new_user(report, Role.ADMIN))
 
 

@@ -72,7 +72,7 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
     elif _stopped(client.name, entries, sure):
         yield RecoveryFinding(topic, UNKNOWN, "its network paths to the other HSMs are unknown", "hsmctl net explain")
     else:
-        limit = "" if client.place else "; AZ and network not checked (the client has no source setting)"
+        limit = "" if client.place else "; AZ and network not checked (set source for this client in the context)"
         yield RecoveryFinding(topic, OK, f"configured to continue with {counted(len(sure), 'HSM')}{limit}")
 
 
