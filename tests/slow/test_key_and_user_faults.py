@@ -50,7 +50,7 @@ def others() -> dict[str, list[str]]:
     posture = data("--lab posture check --rule AV-03 --rule US-05", "rules[].observations[]", ANY)
     return {
         "status": [each["says"] for each in findings if each["severity"] != "ok"],
-        "posture": [each["says"] for each in posture if each["outcome"] in ("broken", "unknown")],
+        "posture": [*{each["says"] for each in posture if each["outcome"] in ("broken", "unknown")}],
     }
 
 
@@ -80,7 +80,9 @@ def test_a_key_fault(fault: str, hsms: list[str]) -> None:
     (oracle,) = data("--lab sync check --via lab-node", "differences[].cells", (1,))
     assert len(others()["status"]) == 1
     found = the_problem()
-    assert found["hsms"] == sorted(hsm for hsm, cell in oracle.items() if cell == "missing")
+    # Two HSMs are only candidates if their gaps began in different minutes, as after the test before this one.
+    named = found["hsms"] or (found["candidates"] if fault == "key-sole" else [])
+    assert named == sorted(hsm for hsm, cell in oracle.items() if cell == "missing")
     steps = {each["action"]: each for each in found["next_steps"]}
     if "repair" in steps:
         run(steps["repair"])

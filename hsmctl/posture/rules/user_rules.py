@@ -13,7 +13,7 @@ from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, HsmUser, Role
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.finding import StatusSeverity, StatusTopic
-from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 
 _FIRST_TYPE = "hsm1.medium"
@@ -137,9 +137,10 @@ def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     """US-05."""
     if report.evidence.users is None:
         return iter((_unread(report),))
+    told = {each.name: each.sentence for each in report.findings if each.kind is EvidenceKind.USER}
     found = (
         broken(
-            f"user {user.name} is locked{'' if user.locked == 'true' else ' on some HSMs'}",
+            told[user.name] if user.locked != "true" and user.name in told else f"user {user.name} is locked",
             about=user.name,
             fix=_as_admin(f"hsmctl user unlock {shell_word(user.name)}", report, f"unlock-{user.name}"),
         )
