@@ -211,7 +211,9 @@ def _plan(connection: Connection, cluster: Cluster | None, status: LabStatus, op
     admin = f"file:{connection.settings.lab_home / 'secrets' / FIRST_ADMIN}"
     target = UpTarget(
         hsms=options.hsms,
-        new=NewCluster(subnets=tuple(subnets.values()), hsm_type=options.hsm_type, mode="FIPS", tags={"Name": "lab"}),
+        new=NewCluster(
+            subnets=tuple(subnets.values()), hsm_type=options.hsm_type, mode=options.mode, tags={"Name": "lab"}
+        ),
         authority={"ca": "context"},
         authority_words="the lab's CA",
         admin=PlannedUser(name=FIRST_ADMIN, role=Role.ADMIN, sink=admin),

@@ -133,3 +133,9 @@ def test_down_keeps_the_state_and_prints_nothing() -> None:
 
 def test_logs_are_the_answer() -> None:
     assert hsmctl(World(), "lab", "logs").out == "supervisor ready\nhsm-aaaaaaaaaaa ready\n"
+
+
+def test_the_cluster_has_the_mode_of_the_lab(tmp_path: Path) -> None:
+    world = without_lab()
+    assert hsmctl(world, "lab", "up", "--mode", "NON_FIPS", folder=tmp_path).code == ExitCode.OK
+    assert [each.mode.upper() for each in world.plane.held.values()] == ["NON_FIPS"]

@@ -76,7 +76,7 @@ def test_other_clients_end_in_not_read_and_lock_nobody_out() -> None:
         hsmctl(f"lab fault inject key-missing --hsm {hsms[1]} --key pin-block-004")
         hsmctl(CHECK, [1], f"missing on {hsms[1]}")
         hsmctl("status", [1], "pin-block-004")
-        for reading, cause in (("fail", "Failed to connect"), ("hang", "time limit"), ("list", "lists 3 HSMs")):
+        for reading, cause in (("fail", "Failed to connect"), ("hang", "timed out"), ("list", "lists 3 HSMs")):
             (HOME / "etc/lab.json").write_text(json.dumps({"members_missing": reading}))
             ended = hsmctl(f"{CHECK} --timeout 30s", [1], "not read")
             assert (cause in ended.text, "pin-block-004" in ended.out, ended.seconds < 30) == (True, True, True)
