@@ -135,7 +135,7 @@ def _precondition(each: Precondition) -> PreconditionRow:
 
 def plan_lines(plan: PlanShown, *, wide: bool = False) -> Iterator[str]:
     """The plan as text; `wide` adds how the result of each safety check is known."""
-    yield f"Plan: {plan.title}"
+    yield plan.title
     # All removals have the same preconditions: the text lists each once, the document lists them for each step.
     own = (each for step in plan.steps for each in step.preconditions)
     for each in dict.fromkeys((*plan.preconditions, *own)):
