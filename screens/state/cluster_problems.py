@@ -48,6 +48,8 @@ _NOUNS = {
 """The screen with details about a topic; the cluster's own screen for all others."""
 _LAST_CHECK, _KEY_COUNT = "sync check", "HsmKeysTokenOccupied"
 """Subjects of findings about the last check and about key counts."""
+_HEALTH = "health"
+"""The subject of the finding that the health of all HSMs could not be read."""
 _SHOWN = (StatusTopic.STATE, StatusTopic.HOLD)
 """Topics that the current data shows better than the last status."""
 
@@ -134,7 +136,7 @@ def hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
     if told is None:
         marks = [Mark.UNPROVEN if fleet.status_error else Mark.PENDING]
     else:
-        marks = [SEVERITY_MARKS[each.severity] for each in told.problems if each.about == hsm.hsm_id]
+        marks = [SEVERITY_MARKS[each.severity] for each in told.problems if each.about in (hsm.hsm_id, _HEALTH)]
     if fleet.check(cluster).judgement is None:
         marks += [each.mark for each in problems_of_hsm(cluster, hsm.hsm_id, fleet) if each.details]
     return min([replica_mark(hsm.hsm_id, fleet.check(cluster)), *marks], key=rank)

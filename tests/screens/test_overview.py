@@ -91,3 +91,11 @@ async def test_a_damaged_file_of_the_last_state_is_ignored(tmp_path):
     saved.write_text('[1, [["x"]]]')
     async with started(World(), folder=tmp_path) as stage:
         await stage.sees("HEALTHY")
+
+
+async def test_no_hsm_is_shown_as_good_while_its_health_cannot_be_read():
+    world = healthy()
+    FAULTS["metrics-denied"](world)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
+        await stage.sees("? UNKNOWN", "? hsm-")
+        assert "✓ hsm-" not in stage.text
