@@ -104,7 +104,7 @@ class Meter(Area):
 
     def show(self, part: float | None, most: int, mark: Mark) -> None:
         """Show this part of the limit; None if it is not known."""
-        self._bar.update(progress=min(1.0, part or 0))
+        self._bar.update(progress=round(min(1.0, part or 0), 2))
         its = TextRole.PLAIN if mark.tone is Tone.GOOD else role(mark)
 
         def figure(room: Size) -> list[Spans]:

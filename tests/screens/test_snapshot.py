@@ -49,18 +49,27 @@ def after(*keys: str) -> Callable[[Pilot[None]], Awaitable[None]]:
         for key in ("", *keys):
             if key:
                 await pilot.press(key)
-            await pilot.app.workers.wait_for_complete()
-            await pilot.pause()
+            await settled(pilot)
+        pilot.app.current_screen.reload()  # its first reading may have been before the check, or after it
+        await settled(pilot)
 
     return run
 
 
+async def settled(pilot: Pilot[None]) -> None:
+    """Wait until nothing is read any more and the screen has stopped changing."""
+    before = None
+    while before != (before := pilot.app.export_screenshot()) or any(not it.is_finished for it in pilot.app.workers):
+        await pilot.pause(0.1)
+        await pilot.wait_for_scheduled_animations()
+
+
 @pytest.mark.parametrize("size", SIZES)
-@pytest.mark.parametrize("world", [World, degraded, empty, denied])
+@pytest.mark.parametrize("world", [World, empty, denied])
 def test_first_screen(snap_compare: Compare, world: Callable[[], World], size: tuple[int, int]) -> None:
-    assert snap_compare(HsmctlApp(world().hsmctl(), every=NEVER), terminal_size=size, run_before=after(""))
+    assert snap_compare(HsmctlApp(world().hsmctl(), every=NEVER), terminal_size=size, run_before=after())
 
 
-@pytest.mark.parametrize("key", ["0", "2", "3", "4", "5", "6", "7"])
+@pytest.mark.parametrize("key", ["0", "1", "2", "3", "4", "5", "6", "7"])
 def test_tabs(snap_compare: Compare, key: str) -> None:
-    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=after("", key))
+    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=after(key))
