@@ -15,7 +15,7 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
-from textual import events, on
+from textual import events
 from textual.binding import Binding, BindingType
 from textual.cache import LRUCache
 from textual.filter import LineFilter
@@ -167,6 +167,7 @@ class TableView(ScrollView, Generic[Item]):
         self._identity = identity
         self._empty = tuple(empty)
         self._layout: ColumnLayout[Item] = ColumnLayout()
+        self._arranged_for = 0
         self._head_height = _height(columns)
         self._brush = SpanPainter(self)
         self._strips: LRUCache[tuple[int, bool], Strip] = LRUCache(512)
@@ -249,6 +250,7 @@ class TableView(ScrollView, Generic[Item]):
         self._strips.clear()
         self._head_height = _height(self.rows.columns) if self.rows.items or not self._empty else 0
         self._layout = lay_out(columns, self.rows.items, self._room)
+        self._arranged_for = self.size.width
 
     @property
     def _room(self) -> int:
@@ -480,10 +482,13 @@ class Table(TableView[Item], can_focus=True):
         self._arrange()
         self._measure()
 
-    @on(events.Show)
-    @on(events.Resize)
-    def _fit(self) -> None:
-        """Fit the columns to the new width; a hidden table has none."""
+    def on_show(self) -> None:
+        """Fit the columns if the rows were set while the table was hidden, and so had no width."""
+        if self._arranged_for != self.size.width:
+            self.on_resize()
+
+    def on_resize(self) -> None:
+        """Fit the columns to the new width."""
         self._arrange()
         self._measure()
         self._follow()

@@ -67,7 +67,7 @@ async def test_only_what_is_on_the_screen_is_drawn() -> None:
     async with app.run_test(size=(60, 20)) as pilot:
         await pilot.pause()
         begun = app.counted.drawn
-        assert begun <= 600  # rows measured for the widths, and visible rows
+        assert begun <= 400  # rows measured for the widths, and visible rows
         await pilot.press("end")
         assert app.table.current == 16_665
         assert "item 16665" in texts(app.table)[-1]
