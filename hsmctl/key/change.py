@@ -196,8 +196,8 @@ class KeyChange(Service):
         changed = [key for key in chosen if own[key]]
         steps = tuple(change_step(key, at, own[key], f"set {_told(own[key])} of {uri(key)}") for key in changed)
         left = [each for each in other_halves(chosen, keys) if attributes_of_half(each, wanted)]
-        warning = _unchanged_halves(left, "not changed")
-        return self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, warning)
+        warnings = _for_good(wanted), _unchanged_halves(left, "not changed")
+        return self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
 
     def make_plan(
         self,
@@ -289,15 +289,15 @@ class KeyChange(Service):
         )
 
     def _attribute_plan(
-        self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], warning: str
+        self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], *warnings: str
     ) -> Plan:
         """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
         if replica.cluster_id:
             steps, must = self.use(KeyAttributes).add_references(replica, steps)
-            return self.make_plan(title, scope, replica, steps, must, (warning,))
+            return self.make_plan(title, scope, replica, steps, must, warnings)
         what = f"{replica.name} can change attributes over PKCS#11"
         offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
-        return self.make_plan(title, scope, replica, steps, (offered,), (warning,))
+        return self.make_plan(title, scope, replica, steps, (offered,), warnings)
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
@@ -358,6 +358,19 @@ def _unchanged_halves(left: Sequence[Key], state: str, command: Callable[[Key], 
         return f"the other halves of {len(left)} pairs are {state}; --pair includes them" if left else ""
     half, later = left[0].identity, f", or run: hsmctl key {command(left[0])}" if command else ""
     return f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it{later}"
+
+
+_ONE_WAY = {
+    **dict.fromkeys(("sensitive", "wrap_with_trusted"), True),
+    **dict.fromkeys(("extractable", "copyable", "modifiable"), False),
+}
+"""Values after which PKCS#11 allows no way back."""
+
+
+def _for_good(wanted: Mapping[str, bool | bytes]) -> str:
+    """A warning about the changes that cannot be undone."""
+    final = {name: value for name, value in wanted.items() if _ONE_WAY.get(name) is value}
+    return f"setting {_told(final)} cannot be undone" if final else ""
 
 
 def _told(wanted: Mapping[str, bool | bytes]) -> str:

@@ -69,3 +69,17 @@ def test_a_complete_copy_names_every_hsm(world: ClusterWorld) -> None:
     ran = world.run(*COPY)
     assert ran.code == ExitCode.OK, ran.err
     assert "seen on  beta, gamma (reported)" in ran.out
+
+
+def test_a_target_that_refuses_sha_256_for_oaep_gets_sha_1(world: ClusterWorld) -> None:
+    """Both tokens call themselves hardware, and the source uses SHA-1 whatever is asked for."""
+    world.real.mirror("gamma", "beta")
+    for token in (world.real["alpha"], world.real["beta"]):
+        facts = replace(token.objects.describe(), manufacturer="Vendor", model="HSM", library="Vendor")
+        token.objects.describe = lambda facts=facts: facts
+    wrap = world.real["alpha"].uses.wrap
+    world.real["alpha"].uses.wrap = lambda by, key, how: wrap(by, key, replace(how, hash=how.hash and "sha1"))
+    ran = world.run(*COPY)
+    assert ran.code == ExitCode.OK, ran.err
+    assert "could not unwrap RSA-OAEP with SHA-256; trying SHA-1" in ran.out + ran.err
+    assert [key.identity.label for key in world.real["beta"].inventory().keys] == [b"data"]

@@ -8,7 +8,7 @@ from datetime import datetime
 
 import click
 
-from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.base.row_filter import Filter, searchable
 from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
 from hsmctl.cli.output import Format
@@ -31,7 +31,8 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.keys import Keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_pairs import JoinedBy, group_of
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
@@ -148,7 +149,7 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     name = choice.key_name(key)
 
     def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
-        found = find_one(token, name, where=replica.name)
+        found = _key_or_pair(token, name, replica.name)
         row = key_row(found, choice.label(replica), name.uri.fingerprint)
         shown = KeyShown(replica=replica.name, key=row, values=token.objects.values(found))
         if found.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
@@ -165,6 +166,17 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
             sharing_unknown=None if own else why or "cloudhsm-cli lists no key or several keys that match it",
         )
     return session.show(SHOWN, shown)
+
+
+def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
+    """The one object that a name matches; the private key if it matches just the two halves of one pair."""
+    try:
+        return find_one(token, name, where=where)
+    except Conflict:
+        groups = group_pairs([key for key in token.objects.find(name.template) if name.fits(key)])
+        if len(groups) == 1 and len(groups[0].public) == 1 and not name.uri.is_shared:
+            return groups[0].key
+        raise
 
 
 def _with_other_half(shown: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:

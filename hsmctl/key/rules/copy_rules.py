@@ -142,27 +142,13 @@ def check_keys(keys: Sequence[Key], there: Sequence[Key]) -> tuple[Precondition,
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:
-            why = "it is not extractable"
-            found.append(
-                Precondition(
-                    what=f"{key.identity} can be copied",
-                    problem=f"cannot copy {key.identity}",
-                    holds=False,
-                    why=why,
-                    fix=_ANEW,
-                )
-            )
+            why, fix = "it is not extractable", _ANEW
         elif "wrap_with_trusted" in key.attributes:
-            why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
-            found.append(
-                Precondition(
-                    what=f"{key.identity} can be copied",
-                    problem=f"cannot copy {key.identity}",
-                    holds=False,
-                    why=why,
-                    fix=_BY_HAND,
-                )
-            )
+            why, fix = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted", _BY_HAND
+        else:
+            continue
+        what, problem = f"{key.identity} can be copied", f"cannot copy {key.identity}"
+        found.append(Precondition(what=what, problem=problem, holds=False, why=why, fix=fix))
     return tuple(found)
 
 

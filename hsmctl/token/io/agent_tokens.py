@@ -305,6 +305,7 @@ def _errors_translated(name: str) -> Iterator[None]:
             "hsmctl hsm list",
         ) from error
     except TimeoutError as error:
-        raise Unreachable(f"no answer from {name} in time", str(error), _HINT) from error
+        why = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)
+        raise Unreachable(f"no answer from {name} in time", why, _HINT) from error
     except (OSError, Malformed) as error:
         raise Unreachable(f"no answer from {name}", str(error), _HINT) from error
