@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
@@ -205,6 +206,7 @@ def run(
     except KeyboardInterrupt:
         return out.error(HsmctlError("interrupted"), ExitCode.INTERRUPTED, lab=session.names_lab)
     except HsmctlError as error:
+        error.hint = _in_context(error.hint, session)
         return out.error(error, error.exit_code, lab=session.names_lab)
     except BrokenPipeError:
         raise
@@ -215,6 +217,15 @@ def run(
             return out.error(found, found.exit_code, lab=session.names_lab)
         return out.error(bug_report(bug, environ, out.say), ExitCode.BUG, lab=session.names_lab)
     return code
+
+
+def _in_context(hint: str, session: Session) -> str:
+    """Give the commands in a hint the options that chose the context; pasted without them, they would use another."""
+    options = session.context_options() if "connection" in vars(session) else ""
+    if not options or re.search(r"--(lab|context|profile|region|endpoint-url)\b", hint):
+        return hint
+    nouns = "|".join(NOUNS.keys() - {"lab", "help", "explain", "completion", "version"})
+    return re.sub(rf"\bhsmctl (?=({nouns})(?![\w'-]))", lambda found: f"{found[0]}{options} ", hint)
 
 
 def _invoke(arguments: Sequence[str], session: Session) -> int:

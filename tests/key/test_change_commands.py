@@ -13,7 +13,7 @@ from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key import Key, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import USES
 
 
@@ -112,6 +112,26 @@ def test_a_label_can_be_changed_and_a_one_way_attribute_cannot(world: TokenWorld
     assert back.code == ExitCode.DEVICE
     assert "CKR_ATTRIBUTE_READ_ONLY" in back.err
     assert "open" not in world.run("operation", "list", "-o", "name").out
+
+
+@pytest.mark.parametrize(("change", "final"), [("extractable=false", True), ("encrypt=false", False)])
+def test_a_plan_says_which_attribute_cannot_be_set_back(world: TokenWorld, change: str, final: bool) -> None:
+    world.ok("key", "generate", "aes", "--label", change[:-6], "--extractable")
+    ran = world.ok("key", "set", change[:-6], change, "--dry-run")
+    assert ("setting extractable false cannot be undone" in ran.out + ran.err) == final
+
+
+def test_show_takes_a_pair_whose_halves_share_a_label_as_one_key(world: TokenWorld) -> None:
+    world.ok("key", "generate", "ec", "--label", "shown")
+    shown = world.ok("key", "show", "shown", "-o", "json").document["data"]
+    assert (shown["key"]["object_class"], shown["other_half"].endswith("type=public")) == ("private-key", True)
+    world.real["alpha"].generate(KeySpec(kind=KeyKind.AES, size="256", label=b"shown", key_id=b"other"))
+    world.key("show shown --on alpha", ExitCode.CONFLICT, "3 objects match")
+
+
+def test_a_hint_keeps_the_options_that_chose_the_context(world: TokenWorld) -> None:
+    world.key("show nobody --on alpha", ExitCode.CONFLICT, "hint: hsmctl key list")
+    world.key("show nobody --on alpha --region eu-west-1", ExitCode.CONFLICT, "hsmctl --region eu-west-1 key list")
 
 
 def test_a_rotated_key_keeps_type_size_and_uses(world: TokenWorld) -> None:

@@ -214,6 +214,9 @@ def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], session:
 
 
 def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
+    def in_context(command: str) -> str:
+        return f"{command} {options}".strip() if command.startswith("hsmctl ") else command
+
     return EvidenceRow(
         kind=finding.kind,
         name=finding.name,
@@ -221,7 +224,7 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
         severity=finding.severity,
         level=finding.source,
         grade=finding.grade,
-        repair=finding.repair or None,
+        repair=in_context(finding.repair) or None,
         headline=finding.sentence,
         cause=finding.cause or None,
         hsms=finding.hsms,
@@ -231,10 +234,7 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
         effect=finding.effect or None,
         references=finding.references,
         evidence=finding.clues,
-        next_steps=tuple(
-            replace(each, command=f"{each.command} {options}".strip()) if each.command else each
-            for each in finding.steps
-        ),
+        next_steps=tuple(replace(each, command=in_context(each.command)) for each in finding.steps),
         caution=finding.caution or None,
     )
 
