@@ -51,7 +51,7 @@ FAILURES = (
     ),
     ("the workers cannot open the token", "chown -R root /var/lib/hsmctl/web", "access", "www-data cannot open"),
     ("the PIN lacks the user's name", f"sed -i s/^ops_cu:// {WEB}/pin", "PIN", "HSM does not accept the PIN"),
-    ("the certificate is another key's", f"cp root.pem {WEB}/ec.crt", "certificate", "another key"),
+    ("the certificate is another key's", f"cp root.pem {WEB}/ec.crt", "certificate", "does not match the key"),
     ("the server was not restarted", RELOADED_ONLY, "service", "needs a restart"),
     ("everybody can read the PIN", f"chmod 644 {WEB}/pin", "rights", "other users can read"),
 )
