@@ -22,6 +22,13 @@ ROOT = Path(__file__).resolve().parents[2]
 PYTHON = str(ROOT / ".venv" / "bin" / "python")
 HSMCTL = str(ROOT / ".venv" / "bin" / "hsmctl")
 PRESSES = 200
+TYPING = b"x\x7f"
+OTHER_VIEWS = {
+    **dict.fromkeys(("posture", "recovery", "metrics", "log", "lab"), b"jk"),
+    "ceremony": b"kj",
+    **dict.fromkeys(("hsm", "operation", "attention", "kms", "integration", "team", "fleet"), TYPING),
+}
+"""The keys that are timed. Where a healthy lab has fewer than two rows, they are typed into the command line."""
 BARE = """
 from textual.app import App
 from textual.widgets import Static
@@ -53,7 +60,7 @@ def main() -> None:
 
 
 def tabs(env: dict[str, str]) -> None:
-    """Keys in every tab of a lab with 32 HSMs, and the CPU that the overview takes while nobody types."""
+    """Keys in every view of a lab with 32 HSMs, and the CPU that the overview takes while nobody types."""
     with terminal([HSMCTL, "ui"], env) as (pid, fd):
         wait_for(fd, b"HEALTHY", 120)
         idle(fd, 5)
@@ -66,6 +73,14 @@ def tabs(env: dict[str, str]) -> None:
             idle(fd, 8)
             move = b"hh" if name == "Network" else b"jk"
             report(f"{name}, 32 HSMs", [press(fd, move[count % 2 :][:1]) for count in range(PRESSES // 2)])
+        for name, move in OTHER_VIEWS.items():
+            os.write(fd, f":{name}\r".encode())
+            idle(fd, 20 if name in ("posture", "recovery") else 3)
+            os.write(fd, b":" if move is TYPING else b"")
+            idle(fd, 0.5)
+            report(f":{name}, 32 HSMs", [press(fd, move[count % 2 :][:1]) for count in range(PRESSES // 2)])
+            os.write(fd, b"\x1b" if move is TYPING else b"")
+            idle(fd, 0.5)
         os.write(fd, b"q")
         os.waitpid(pid, 0)
 
