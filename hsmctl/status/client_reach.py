@@ -35,13 +35,14 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
         verdicts={name: pair.verdict for name, pair in worst.items()},
         causes={name: cause for name, pair in worst.items() if (cause := _cause(pair))},
         hsms=len(checked.hsms),
-        reached={name: len(checked.hsms) - len(_unreached(pairs, client.name)) for name, client in clients.items()},
+        reached={name: len(checked.hsms) - len(_hsms(pairs, each.name, _WORST[:2])) for name, each in clients.items()},
+        blocked={name: _hsms(pairs, each.name, _WORST[:1]) for name, each in clients.items()},
         links={name: pair.link for name, pair in worst.items()},
     )
 
 
-def _unreached(pairs: Sequence[PairResult], client: str) -> set[str]:
-    return {pair.hsm for pair in pairs if pair.client == client and pair.verdict in _WORST[:2]}
+def _hsms(pairs: Sequence[PairResult], client: str, verdicts: Sequence[str]) -> list[str]:
+    return sorted({pair.hsm for pair in pairs if pair.client == client and pair.verdict in verdicts})
 
 
 def _cause(pair: PairResult) -> NetFinding | None:

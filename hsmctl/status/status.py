@@ -61,6 +61,17 @@ class StatusOptions:
     """Time limit; what is missing then is unknown."""
 
 
+_SOURCES = {
+    "stores": "KMS",
+    "backups": "CloudHSM",
+    "unhealthy": "CloudWatch",
+    "sessions": "CloudWatch",
+    "coverage": "CloudWatch or the client host",
+    "reach": "EC2",
+}
+"""Who is asked for a fact; a timeout names it."""
+
+
 @dataclass(frozen=True, slots=True)
 class _FactQuery:
     """One query about one cluster."""
@@ -71,7 +82,7 @@ class _FactQuery:
     ask: Callable[[], Any]
 
     def __str__(self) -> str:
-        return f"{self.field} of {self.cluster_id}" if self.cluster_id else self.field
+        return _SOURCES.get(self.field) or (f"{self.field} of {self.cluster_id}" if self.cluster_id else self.field)
 
 
 class StatusChecks(Service):

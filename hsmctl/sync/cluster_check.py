@@ -22,7 +22,7 @@ from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.state.rules.past_check import KnownProblem, PastCheck
+from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.known_problems import recall, remember
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.cluster_evidence import (
@@ -37,7 +37,16 @@ from hsmctl.sync.rules.cluster_evidence import (
 from hsmctl.sync.rules.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.count_gaps import differs_throughout, latest, recent
 from hsmctl.sync.rules.key_location import MISSING
-from hsmctl.sync.rules.known_problems import CHECK, LISTING, dated, is_kept, listed_at, listing_note, seen_in
+from hsmctl.sync.rules.known_problems import (
+    CHECK,
+    GAP,
+    LISTING,
+    check_notes,
+    dated,
+    listed_at,
+    listing_note,
+    seen_in,
+)
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -68,12 +77,11 @@ class ClusterChecks(Service):
     ) -> CoverageReport:
         """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
         report = self.check(cluster, levels, host, deadline, every_user=True)
-        now, seen = self.clock.now(), {**seen_in(report), CHECK: ()}
+        now, seen = self.clock.now(), {**seen_in(report), CHECK: (), GAP: ()}
         notes = [listing_note(report.evidence, now)] if report.evidence.missing_keys else []
         if report.evidence.keys is not None:
             seen[LISTING] = ()
-        if report.problems and all(is_kept(each) or each.kind is EvidenceKind.COUNT for each in report.problems):
-            notes.append(KnownProblem(CHECK, now, ""))
+        notes += check_notes(report, now)
         remember(self.connection.history, cluster.cluster_id, seen, now, notes)
         try:
             self.connection.history.record(_past(report, now), frozenset())

@@ -19,9 +19,9 @@ from hsmctl.base.evidence import Failed, Grade
 from hsmctl.base.marks import CELLS, GRADES, VERDICTS, Mark
 from hsmctl.status.rules.cluster_findings import of_hsms, of_state
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.status.rules.status import ClusterStatus, follows_from_network
+from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, beside, named_by
-from hsmctl.sync.rules.cluster_evidence import EvidenceKind
+from hsmctl.sync.rules.cluster_evidence import EvidenceKind, EvidenceLevel
 
 if TYPE_CHECKING:
     from hsmctl.sync.rules.cluster_verdict import CoverageReport
@@ -60,6 +60,10 @@ def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
     errors = filter(None, (fleet.error, fleet.holds_error, None if fleet.error else fleet.status_error))
     found += (Problem(mark=Mark.UNREADABLE, brief="", text=str(error), error=error) for error in errors)
     found += fleet.unread
+    if fleet.slow_seconds:
+        text = f"AWS is slow: it took {fleet.slow_seconds:.0f} s to list the clusters"
+        fix = "check your proxy and the AWS Health Dashboard. Applications do not use this API."
+        found.append(Problem(mark=Mark.ATTENTION, brief="AWS is slow", text=text, fix=fix))
     named = named_by(fleet.statuses.values())
     found += (each for each in fleet.unfinished if each.about not in named)
     return tuple(sorted(found, key=lambda problem: rank(problem.mark)))
@@ -93,7 +97,7 @@ def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
     known: dict[str, Problem] = {}
     for problem in found:
         known.setdefault(problem.text, problem)
-    return tuple(sorted(known.values(), key=lambda problem: rank(problem.mark)))
+    return tuple(sorted(known.values(), key=lambda problem: (rank(problem.mark), problem.noun != "sync")))
 
 
 def _parked(cluster: Cluster, fleet: FleetState) -> bool:
@@ -128,8 +132,13 @@ def finding_mark(finding: StatusFinding) -> Mark:
     return SEVERITY_MARKS.get(finding.severity) or GRADES[finding.grade or Grade.REPORTED]
 
 
-def hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
-    """Return the symbol of an HSM: the worst of its state, its health, and what its keys showed."""
+def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
+    """Return the symbol of each HSM: the worst of its state, its health, and what its keys showed."""
+    found = problems_of(cluster, fleet)
+    return {hsm.hsm_id: _hsm_mark(hsm, cluster, fleet, found) for hsm in cluster.hsms}
+
+
+def _hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState, found: Sequence[Problem]) -> Mark:
     if hsm.state is not HsmState.ACTIVE:
         return Mark.BAD if hsm.state is HsmState.DEGRADED else Mark.PENDING
     told = fleet.statuses.get(cluster.cluster_id)
@@ -138,13 +147,14 @@ def hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
     else:
         marks = [SEVERITY_MARKS[each.severity] for each in told.problems if each.about in (hsm.hsm_id, _HEALTH)]
     if fleet.check(cluster).judgement is None:
-        marks += [each.mark for each in problems_of_hsm(cluster, hsm.hsm_id, fleet) if each.details]
+        marks += [each.mark for each in found if each.details and hsm.hsm_id in each.hsms]
     return min([replica_mark(hsm.hsm_id, fleet.check(cluster)), *marks], key=rank)
 
 
 def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
     """Return the cluster's HSMs: those with problems first, then by zone."""
-    return sorted(cluster.hsms, key=lambda hsm: (rank(hsm_mark(hsm, cluster, fleet)), hsm.zone, hsm.hsm_id))
+    marks = hsm_marks(cluster, fleet)
+    return sorted(cluster.hsms, key=lambda hsm: (rank(marks[hsm.hsm_id]), hsm.zone, hsm.hsm_id))
 
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
@@ -169,10 +179,11 @@ def _of_cluster(cluster: Cluster) -> Iterator[Problem]:
 
 def _of_finding(finding: StatusFinding, text: str, cluster: Cluster) -> Problem:
     hsms = tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id == finding.about)
-    topic = StatusTopic.REACH if finding.brief == EvidenceKind.CONNECTION else finding.topic
+    details, topic = finding.details, finding.topic
+    if details and details.kind is EvidenceKind.CONNECTION and details.source is not EvidenceLevel.CONTROL:
+        topic = StatusTopic.USERS if details.listed_by else StatusTopic.REACH
     noun = "hsm" if hsms else _NOUNS.get(topic, "cluster")
     mark, fix = SEVERITY_MARKS[finding.severity], next_step(finding, cluster)
-    details = finding.details
     hsms = details.hsms if details and details.hsms else hsms
     return Problem(
         mark=mark, brief=finding.brief, text=text, noun=noun, fix=fix, hsms=hsms, cluster=cluster, details=details
@@ -190,13 +201,13 @@ def _newer_check(cluster: Cluster, fleet: FleetState) -> CoverageReport | None:
 def _of_coverage(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
     """The problems that the next status will show, as soon as the check has found them."""
     if report := _newer_check(cluster, fleet):
-        from hsmctl.status.rules.fact_findings import of_coverage
+        from hsmctl.status.rules.fact_findings import follows_from_network, of_coverage
 
         held = cluster.cluster_id in fleet.holds
         report = replace(report, findings=tuple(each.with_hold(held=held) for each in report.findings))
         told = fleet.statuses.get(cluster.cluster_id)
         for each in of_coverage(cluster, report):
-            if each.details and not (told and told.facts and follows_from_network(each, told.facts)):
+            if each.details and not (told and told.facts and follows_from_network(each.details, told.facts)):
                 yield _of_finding(each, each.says, cluster)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, finding_mark, hsm_mark, problems_of
+from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, finding_mark, hsm_marks, problems_of
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import KnownCluster, LastKnown
 from hsmctl.screens.state.problem import Problem
@@ -20,6 +20,7 @@ from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES, RUNNING_S
 from hsmctl.status.rules.finding import StatusTopic
 
 _FAILURES = {"sync": "not in sync", "net": "blocked"}
+_SUBJECTS = {"sync": "keys", "user": "users", "net": "network", "hsm": "HSM", "backups": "backups", "kms": "KMS"}
 _AREAS = (
     ("Users", "user", StatusTopic.USERS),
     ("Network", "net", StatusTopic.REACH),
@@ -68,8 +69,18 @@ def _summary(cluster: Cluster, found: Sequence[Problem]) -> str:
     where = f" on {len(hsms)} of {counted(len(cluster.hsms), 'HSM')}" if hsms else ""
     if all(each.details and each.details.cause in ("missing", "lost") for each in found):
         return f"{counted(len(found), 'key')} {'is' if len(found) == 1 else 'are'} missing{where or ' on some HSMs'}"
-    briefs = ", ".join(list(dict.fromkeys(each.brief for each in found if each.brief))[:4])
+    briefs = ", ".join(list(dict.fromkeys(_named(each) for each in found if each.brief))[:4])
     return f"{counted(len(found), 'problem')}: {briefs}"
+
+
+def _named(problem: Problem) -> str:
+    """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
+    subject = _SUBJECTS.get(problem.noun, "")
+    if problem.mark is Mark.UNREADABLE:
+        return f"{subject or 'cluster'} not fully checked"
+    if problem.noun == "backups" or (problem.details and not problem.brief.endswith(" differ")):
+        return subject
+    return problem.brief if problem.noun in ("sync", "user") else f"{subject} {problem.brief}".strip()
 
 
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:
@@ -103,8 +114,9 @@ def last_known(fleet: FleetState) -> LastKnown:
     def known(cluster: Cluster) -> KnownCluster:
         _, word, says = cluster_verdict(cluster, fleet)
         problems = [(each.mark, each.text) for each in problems_of(cluster, fleet)[:5]]
+        marks = hsm_marks(cluster, fleet)
         zones = [
-            (min((hsm_mark(hsm, cluster, fleet) for hsm in hsms), key=rank), f"{zone}  {counted(len(hsms), 'HSM')}")
+            (min((marks[hsm.hsm_id] for hsm in hsms), key=rank), f"{zone}  {counted(len(hsms), 'HSM')}")
             for zone in sorted({hsm.zone for hsm in cluster.hsms})
             for hsms in ([hsm for hsm in cluster.hsms if hsm.zone == zone],)
         ]

@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 
 STATUS_SECONDS = 20.0
 """Time limit for the status sources; those that have not answered count as unknown."""
+SLOW_SECONDS, _PAGE = 1.5, 25
+"""From how many seconds AWS counts as slow, and the clusters that one of its answers holds."""
 LAB_PACE = 5
 STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
@@ -60,6 +62,8 @@ class ContextSession:
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._checking: defaultdict[str, Lock] = defaultdict(Lock)
+        self._took = 0.0
+        """Seconds of the last answer of AWS."""
         self._circumstances: Circumstances | None = None
         self._reading_status = self._reading_unfinished = False
 
@@ -145,9 +149,10 @@ class ContextSession:
 
     async def _read_clusters(self) -> None:
         try:
-            account, region, clusters = await call(self._describe)
+            before, (account, region, clusters, self._took) = self._took, await call(self._describe)
+            slow = self._took if min(before, self._took) >= SLOW_SECONDS else 0.0
             known = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
-            self._know(known._replace(read_at=self.connection.clock.now()))
+            self._know(known._replace(read_at=self.connection.clock.now(), slow_seconds=slow))
         except HsmctlError as error:
             self._know(self.fleet._replace(error=error))
 
@@ -263,10 +268,15 @@ class ContextSession:
         """
         return await call(lambda: self.connection.account.backups(cluster.cluster_id))
 
-    def _describe(self) -> tuple[str, str, tuple[Cluster, ...]]:
-        """Read account, region and clusters. The account comes first: clusters of a wrong account must not be shown."""
-        account = self.connection.account
-        return account.caller().account, account.region, account.clusters()
+    def _describe(self) -> tuple[str, str, tuple[Cluster, ...], float]:
+        """Read account, region and clusters, with the seconds that a page of clusters took.
+
+        The account comes first: clusters of a wrong account must not be shown.
+        """
+        account, clock = self.connection.account, self.connection.clock
+        number, began = account.caller().account, clock.monotonic()
+        clusters = account.clusters()
+        return number, account.region, clusters, (clock.monotonic() - began) / (1 + len(clusters) // _PAGE)
 
     def _replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
         """Return the replicas of the cluster.

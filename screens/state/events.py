@@ -9,6 +9,8 @@ from datetime import datetime
 from itertools import groupby
 from typing import Any
 
+from hsmctl.screens.widgets.capitals import capital
+
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
@@ -82,7 +84,7 @@ def event_title(event: TimelineEvent) -> str:
         says = re.sub(r"^password changed (\S+)$", r"password of \1 changed", says)
     elif event.source is not EventSource.JOURNAL:
         says = says.partition(": ")[2] or _CALLS.get(event.what, event.what)
-    return says[:1].upper() + says[1:]
+    return capital(says)
 
 
 def event_mark(event: TimelineEvent) -> Mark | None:

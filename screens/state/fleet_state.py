@@ -31,6 +31,8 @@ class FleetState(NamedTuple):
     reading: bool = False
     error: HsmctlError | None = None
     """Why the last request to AWS failed."""
+    slow_seconds: float = 0.0
+    """How long AWS took to answer, if it was slow twice in a row."""
     checks: Mapping[str, SyncCheck] = _NONE
     """By cluster id."""
     holds: Mapping[str, Hold] = _NONE

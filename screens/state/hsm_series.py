@@ -30,7 +30,8 @@ _METRICS = {
     "unhealthy": UNHEALTHY,
     "temperature": "HsmTemperature",
 }
-_CHECKS = "sync failed"
+_CHECKS, _CLUSTER_CHECKS = "sync check", "cluster sync"
+"""Checks that read this HSM, and those that judge only the whole cluster."""
 
 
 class HsmSeries(NamedTuple):
@@ -45,7 +46,7 @@ class HsmSeries(NamedTuple):
     @property
     def alarm(self) -> bool:
         """Whether a value above 0 is a problem."""
-        return self.name in ("unhealthy", _CHECKS)
+        return self.name in ("unhealthy", _CHECKS, _CLUSTER_CHECKS)
 
 
 class HsmHistory(NamedTuple):
@@ -70,6 +71,7 @@ def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str
 def _read(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str) -> HsmSeries:
     if name == _CHECKS:
         checks = connection.history.checks(cluster.cluster_id, since)
+        name = _CLUSTER_CHECKS if checks and not checks[-1].replicas else name
         return HsmSeries(name, tuple(_failures(checks, hsm_ids)), absent="no check in this period")
     span = connection.clock.now() - since
     found = connection.use(AwsMetrics).samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)

@@ -132,6 +132,7 @@ class SessionGroup:
             read_at=min(filter(None, (fleet.read_at for fleet in known)), default=None),
             status_read_at=min(filter(None, (fleet.status_read_at for fleet in known)), default=None),
             reading=any(fleet.reading for fleet in known),
+            slow_seconds=max(fleet.slow_seconds for fleet in known),
             error=None,
             status_error=None,
             checks=_first(fleet.checks for fleet in known),

@@ -67,7 +67,7 @@ class BackupsScreen(ClusterBaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (COPY, DRILL, DELETE, FILTER)
-    details_beside = True
+    split = "-beside"
     own: OwnData[Sequence[Backup]]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:

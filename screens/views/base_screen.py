@@ -129,8 +129,8 @@ class BaseScreen(Screen[None]):
     """The name it was opened by."""
     has_verdict: ClassVar[bool] = False
     """Whether the screen draws a verdict in its banner."""
-    details_beside: ClassVar[bool] = False
-    """Whether the table is narrow enough to have the details beside it from 100 columns on."""
+    split: ClassVar[str] = "-fitted"
+    """How table and details share the room: a class of `Split`."""
     own: OwnData[Any] | None = None
     """What the screen reads for itself, if that is one thing."""
 
@@ -428,7 +428,7 @@ class BaseScreen(Screen[None]):
         self.list_panel.entitle(self.opened_by.title)
         if self.has_verdict:
             yield self.verdict
-        yield Split(self.list_panel, self.detail_panel, classes="-beside" if self.details_beside else "")
+        yield Split(self.list_panel, self.detail_panel, classes=self.split)
 
     def compose(self) -> ComposeResult:
         """Header, tabs, body, and key line. The list of all clusters has no tabs: they belong to one cluster."""
@@ -705,8 +705,13 @@ class BaseScreen(Screen[None]):
         shown, total = self.table.counts
         if self.table.parent is self.list_panel:
             self.list_panel.note(self.list_note(shown, total) if total else "")
-        for line in self.query(FilterLine):
+        self._hide_empty_details()
+        for line in self.query_children(FilterLine):  # every second, so it does not search all widgets
             line.say(shown, total)
+
+    def _hide_empty_details(self) -> None:
+        if isinstance(split := self.detail_panel.parent, Split):
+            split.set_class(not (self.table.rows.items or list(self._detail(self.size))), "-alone")
 
     def _command(self, name: str) -> UiCommand:
         return next(command for command in reversed(self.commands) if command.name == name)
@@ -747,6 +752,7 @@ class BaseScreen(Screen[None]):
             self._detail_of, self.detail.top = self.table.current_identity, 0
         self.detail_panel.entitle(self.detail_title)
         self.detail.draw(self._detail)
+        self._hide_empty_details()
 
     def _detail(self, room: Size) -> Iterable[Spans]:  # noqa: ARG002 - for screens with details
         """Return the lines of the detail pane."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from hsmctl.screens.state.cluster_problems import check_mark, hsm_mark, hsm_problem, replica_mark
+from hsmctl.screens.state.cluster_problems import check_mark, hsm_marks, hsm_problem, replica_mark
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.sync_check import SyncCheck
@@ -100,9 +100,10 @@ def result_words(check: SyncCheck) -> str:
 def hsm_tiles(cluster: Cluster, fleet: FleetState) -> list[Tile]:
     """Return a tile for each HSM of the cluster."""
     check = fleet.check(cluster)
+    marks = hsm_marks(cluster, fleet)
     return [
         Tile(
-            mark=hsm_mark(hsm, cluster, fleet),
+            mark=marks[hsm.hsm_id],
             name=hsm.hsm_id,
             group=hsm.zone,
             note=_note(check, hsm.hsm_id),

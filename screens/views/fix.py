@@ -50,11 +50,12 @@ def fix_of(problem: Problem) -> Fix | None:
     if not text.startswith("hsmctl "):
         return None
     line = text.removeprefix("hsmctl ").removeprefix("--lab ").partition(" or hsmctl ")[0].partition("; ")[0]
-    for path, command in OWN_WAYS.items():
-        if f"{line} ".startswith(f"{path} "):
-            return Fix(_TITLES[path], f"{command.name} {_argument(command, line.removeprefix(path))}".strip())
     steps = problem.details.steps if problem.details else ()
     title = next((each.title for each in steps if each.command == text), "")
+    for path, command in OWN_WAYS.items():
+        if f"{line} ".startswith(f"{path} "):
+            own_line = f"{command.name} {_argument(command, line.removeprefix(path))}".strip()
+            return Fix(title if title and command is commands.CHECK else _TITLES[path], own_line)
     return Fix(title or _title(line), line, text)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from hsmctl.screens.state.cluster_problems import finding_mark, hsm_mark
+from hsmctl.screens.state.cluster_problems import finding_mark, hsm_marks
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import merge_spans, share_room
@@ -79,8 +79,8 @@ class FleetPanels:
         )
         marks: dict[str, list[Mark]] = {}
         for cluster in self.clusters:
-            for hsm in cluster.hsms:
-                marks.setdefault(hsm.zone, []).append(hsm_mark(hsm, cluster, self.fleet))
+            for hsm, mark in zip(cluster.hsms, hsm_marks(cluster, self.fleet).values(), strict=True):
+                marks.setdefault(hsm.zone, []).append(mark)
         width = max(map(len, marks), default=0)
         zones = ((f" {zone:<{width}} {len(its):>4} ", sorted(its, key=rank)) for zone, its in sorted(marks.items()))
         return [head, *(tuple(merge_spans(((name, TextRole.MUTED), *map(sign, its)))) for name, its in zones)]

@@ -8,7 +8,7 @@ from functools import partial
 from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of_hsm
+from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of_hsm
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import (
@@ -34,8 +34,9 @@ from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.views.zone_cards import HsmFigures, figures_by_zone
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.detail import Detail, note_lines
-from hsmctl.screens.widgets.facts import capital, hsm_facts, section
+from hsmctl.screens.widgets.facts import hsm_facts, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.table import Table
@@ -46,6 +47,7 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.io.audit_log import AwsAuditLog
@@ -259,9 +261,11 @@ class HsmScreen(ClusterBaseScreen):
         if hsm is None:
             says = f"{self._hsm_id} is no longer in the cluster. Press 8 to see why."
             return verdict_lines(Mark.ATTENTION, "deleted", says, room.width)
-        mark, found = hsm_mark(hsm, cluster, self.fleet), problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
+        mark, found = hsm_marks(cluster, self.fleet)[hsm.hsm_id], problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
         if found:
             verdict = found[0].mark, problem_word(found[0]), f"{counted(len(found), 'problem')} on this HSM"
+        elif cut_off := self._cut_off():
+            verdict = Mark.BAD, "blocked", f"{', '.join(cut_off)} cannot reach this HSM. Press 5 to see why."
         elif mark.tone is Tone.GOOD:
             verdict = mark, "active", "No problems found on this HSM"
         else:
@@ -270,6 +274,13 @@ class HsmScreen(ClusterBaseScreen):
         return lines + (
             note_lines(sign(Mark.UNREADABLE), capital(self._tail.gap), room.width) if self._tail.gap else []
         )
+
+    def _cut_off(self) -> list[str]:
+        """The clients whose path to this HSM is blocked."""
+        status = self.fleet.statuses.get(self.cluster.cluster_id)
+        reach = status.facts.reach if status and status.facts else None
+        blocked = reach.value.blocked if isinstance(reach, Ok) else {}
+        return [client for client, hsms in blocked.items() if self._hsm_id in hsms]
 
     def _show_plots(self) -> None:
         history = self._history

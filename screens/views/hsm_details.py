@@ -10,9 +10,10 @@ from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.views.fix import fix_of
 from hsmctl.screens.views.zone_cards import HsmFigures
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import heading, note_lines
-from hsmctl.screens.widgets.facts import capital, finding_lines, hsm_facts, section
+from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, section
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, rank, sign
 from hsmctl.screens.widgets.plot import bar_line, over_time
 from textual.geometry import Size
@@ -60,7 +61,8 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
 
 def _latest(series: HsmSeries) -> Span:
     last, unit = series.samples[-1].value, " °C" if series.name == "temperature" else ""
-    value = ("yes" if last else "no") if series.alarm else f"{last:,.0f}{unit}"
+    words = ("no", "yes") if series.name == "unhealthy" else ("passed", "failed")
+    value = words[bool(last)] if series.alarm else f"{last:,.0f}{unit}"
     return value.ljust(_VALUE), TextRole.BAD if series.alarm and last else TextRole.PLAIN
 
 

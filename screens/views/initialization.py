@@ -25,6 +25,7 @@ from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, exposure_lin
 from hsmctl.screens.views.plan_change import confirm_and_resume
 from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading
 from hsmctl.screens.widgets.facts import error_details
@@ -276,7 +277,7 @@ class InitializationScreen(BaseScreen):
         status, cluster, unfinished = progress.status, progress.cluster, progress.open_operation
         if run and run.running:
             says = run.plan.steps[run.number - 1].says if run.number else "starting"
-            return Mark.PENDING, "running", f"{says[:1].upper()}{says[1:]}"
+            return Mark.PENDING, "running", capital(says)
         if self._error:
             return Mark.UNREADABLE, "unknown", error_text(self._error)
         if self._known is None:
@@ -286,7 +287,7 @@ class InitializationScreen(BaseScreen):
         if unfinished and not progress.interrupted:
             return Mark.PENDING, "running", f"Another process is at step {progress.current}"
         if status and status.critical:
-            return Mark.BAD, "unsafe", f"{status.critical[:1].upper()}{status.critical[1:]}"
+            return Mark.BAD, "unsafe", capital(status.critical)
         if unfinished:
             return (
                 Mark.ATTENTION,

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
@@ -218,7 +219,7 @@ def _plan(stage: Stage, progress: ClusterProgress, width: int) -> Iterator[Spans
         usual = f" (usually {lasting(step.usual)})" if step.usual and not done else ""
         grave = "; cannot be undone" if step.effect is Effect.DESTROY and not done else ""
         mark = sign(Mark.REPORTED) if done else sign(Mark.BAD) if record.error else begun
-        yield from note_lines(mark, f"{step.says[:1].upper()}{step.says[1:]}{usual}{grave}", width)
+        yield from note_lines(mark, f"{capital(step.says)}{usual}{grave}", width)
 
 
 def _facts(facts: Mapping[str, str], width: int) -> Iterator[Spans]:

@@ -14,9 +14,10 @@ from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.finding_fix import finding_problem, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading, note_lines
-from hsmctl.screens.widgets.facts import capital, finding_lines, section
+from hsmctl.screens.widgets.facts import finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size

@@ -164,7 +164,7 @@ class KeyScreen(ClusterBaseScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *KEYS, CHECK)
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, ROTATE, DISABLE, DELETE, FILTER)
-    details_beside = True
+    split = "-beside"
     own: OwnData[Listing]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:

@@ -15,11 +15,11 @@ from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.finding_fix import finding_problem, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import (
     Fact,
-    capital,
     command_lines,
     finding_lines,
     section,

@@ -15,9 +15,10 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.base_screen import BaseScreen, Description
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, heading
-from hsmctl.screens.widgets.facts import Fact, capital, section
+from hsmctl.screens.widgets.facts import Fact, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size

@@ -15,8 +15,9 @@ from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.facts import Fact, capital, finding_lines, section
+from hsmctl.screens.widgets.facts import Fact, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size

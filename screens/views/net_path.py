@@ -12,6 +12,7 @@ from typing import NamedTuple
 from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import fit_spans, share_room
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, rank, role, sign
@@ -152,7 +153,7 @@ def _cells(known: Reachability, pair: PairResult, line: HopLine) -> Sequence[Spa
 def _outcome(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> Spans:
     """Say what a hop does with a packet. Rules are checked behind a blocked hop too, but the packet does not arrive."""
     if hop is None:
-        return (("  not on its way", TextRole.MUTED),)
+        return (("  not used", TextRole.MUTED),)
     mark = REACHES[hop.verdict]
     if hop.verdict is not NetVerdict.REACHABLE:
         return sign(mark), (f" {_fault(hop, pair)}", role(mark))
@@ -222,8 +223,8 @@ def _tested(known: Reachability, pair: PairResult) -> str:
     if isinstance(answer, HsmctlError):
         return f"Could not test: {answer}"
     if answer and both and both.agreement is Agreement.AGREES and both.verdict.value == pair.verdict.value:
-        return f"{_capital(probe_words(known, pair))}, as the configuration predicts."
-    return _capital(both.sentence) if both else ""
+        return f"{capital(probe_words(known, pair))}, as the configuration predicts."
+    return capital(both.sentence) if both else ""
 
 
 def probe_words(known: Reachability, pair: PairResult) -> str:
@@ -245,11 +246,7 @@ def _helps(ways: ClientPaths, pair: PairResult) -> str:
 
 def _sentence(finding: NetFinding) -> str:
     ranges = f" This concerns {', '.join(finding.ranges)}." if finding.ranges else ""
-    return _capital(finding.sentence) + ranges
-
-
-def _capital(text: str) -> str:
-    return text[:1].upper() + text[1:] if text.partition(" ")[0].isalpha() else text
+    return capital(finding.sentence) + ranges
 
 
 def _labelled(label: str, text: str, its: TextRole, width: int) -> list[Spans]:

@@ -17,11 +17,12 @@ from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.views.base_screen import BaseScreen, Description
 from hsmctl.screens.views.plan_change import confirm_and_resume
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
-from hsmctl.screens.widgets.plan_text import capital, plan_lines
+from hsmctl.screens.widgets.plan_text import plan_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
 from textual import work

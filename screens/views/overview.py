@@ -188,7 +188,7 @@ class OverviewScreen(ClusterBaseScreen):
             its = role(mark) if mark and is_problem(mark) else TextRole.PLAIN if mark else TextRole.MUTED
             areas += [sign(mark) if mark else ("–", TextRole.MUTED), (f" {name}{gap}", its)]
         areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
-        return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note)[:2], tuple(areas)]
+        return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most=2), tuple(areas)]
 
     def _event_lines(self, room: Size) -> Sequence[Spans]:
         return (

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from hsmctl.screens.state.cluster_problems import finding_mark
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
@@ -100,7 +101,7 @@ class Meter(Area):
         self._label, self._figure = Detail(), Detail(classes="figure")
         self._bar = ProgressBar(1.0, show_eta=False, show_percentage=False)
         super().__init__(self._label, self._bar, self._figure, classes="meter")
-        self._label.show([((f" {what[:1].upper()}{what[1:]}", TextRole.PLAIN),)])
+        self._label.show([((f" {capital(what)}", TextRole.PLAIN),)])
 
     def show(self, part: float | None, most: int, mark: Mark) -> None:
         """Show this part of the limit; None if it is not known."""
@@ -111,6 +112,8 @@ class Meter(Area):
             if room.width < len(" 16,666 of 16,666 "):
                 return [(("    ?" if part is None else f"{part:>5.0%}", its),)]
             used = "?" if part is None else f"{round(part * most):,}"
+            if part and part > 1:
+                return [((f" {used}", its), (f" (limit {most:,})", TextRole.MUTED))]
             return [((f"{used:>7}", its), (f" of {most:,}", TextRole.MUTED))]
 
         self._figure.draw(figure)

@@ -15,10 +15,10 @@ from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.finding_fix import finding_problem, fix_title
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import (
-    capital,
     command_lines,
     finding_lines,
     section,
@@ -87,7 +87,7 @@ class PostureScreen(ClusterBaseScreen):
 
     reload_seconds = 900.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, COPY, REFRESH, FILTER)
-    details_beside = True
+    split = "-beside"
     own: OwnData[PostureReport]
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:

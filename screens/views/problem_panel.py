@@ -51,13 +51,13 @@ class ProblemPanel(Panel):
         problem = self.table.current
         if problem is None:
             return []
-        details = problem.details
-        says = f"{details.effect} {details.caution}".strip() if details else ""
-        cut = len(problem.text) > room.width - (40 if self._of_several else 24)
-        lines = wrap_spans((("   ", TextRole.PLAIN), (says or problem.next_step, TextRole.MUTED)), room.width)
-        whole = wrap_spans((("   ", TextRole.PLAIN), (problem.text, TextRole.PLAIN)), room.width)
-        told = [*(whole if cut and not says else ()), *lines]
-        return [*told[: 3 if self.screen.has_class("-tall") else 1], problem_keys(problem, room.width)]
+        details, most = problem.details, 3 if self.screen.has_class("-tall") else 1
+        told = f"{details.effect} {details.caution}".strip() if details else ""
+        if not told and len(problem.text) > room.width - (40 if self._of_several else 24):  # its row is cut
+            told = sentence(problem.text.partition(": ")[2] or problem.text)
+        told = told or f"Next: {problem.next_step}"
+        lines = wrap_spans((("   ", TextRole.PLAIN), (told, TextRole.MUTED)), room.width, most)
+        return [*lines, problem_keys(problem, room.width)]
 
 
 def problem_keys(problem: Problem, width: int) -> Spans:
@@ -112,9 +112,8 @@ def sentence(text: str) -> str:
     return text[:1].upper() + text[1:] if first.lower() in _OPENERS else text
 
 
-_OPENERS = frozenset(
-    ("a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation", "the", "there", "user")
-)
+_OPENERS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
+_OPENERS |= {"rule", "the", "there", "user"}
 
 
 def _whose(problem: Problem) -> str:

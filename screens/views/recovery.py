@@ -16,9 +16,10 @@ from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.finding_fix import finding_problem, fix_title
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.facts import capital, command_lines, finding_lines, marked, muted_lines
+from hsmctl.screens.widgets.facts import command_lines, finding_lines, marked, muted_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work

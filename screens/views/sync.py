@@ -255,7 +255,7 @@ class SyncScreen(ClusterBaseScreen):
         if not (check.at or check.error) and (finding := self._finding(first=True)) and not check.replicas:
             mark, word, sentence = FINDING_MARKS[finding.severity], "unresolved", finding.sentence
         note = "checking…" if check.running else f"checked {age(now, check.at)} ago" if check.at else ""
-        lines = verdict_lines(mark, word, sentence, room.width, note)[:2]
+        lines = verdict_lines(mark, word, sentence, room.width, note, most=2)
         if check.not_read:
             why = f"Single HSMs were not read, so this is the whole cluster's evidence. {error_text(check.not_read)}"
             lines += note_lines(sign(Mark.ATTENTION), why, room.width)

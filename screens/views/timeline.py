@@ -19,9 +19,10 @@ from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.facts import capital, finding_lines, section
+from hsmctl.screens.widgets.facts import finding_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
@@ -151,6 +152,7 @@ _OWN = (SINCE, UNTIL, SESSIONS, ALARMS)
 class TimelineScreen(ClusterBaseScreen):
     """The timeline of one cluster."""
 
+    split = ""
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_OWN)
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
@@ -266,7 +268,7 @@ class TimelineScreen(ClusterBaseScreen):
         alarms, changes = self._counts[Importance.ALARM], self._counts[Importance.CHANGE]
         says = f"{counted(alarms, 'alarm')} and {counted(changes, 'other event')}"
         if alarms:
-            yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarm: deleted, opened or failed")
+            yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarms: deletions, wider access, failures")
         elif found.unread:
             yield from verdict_lines(
                 Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width

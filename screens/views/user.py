@@ -21,9 +21,10 @@ from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.recent_events import read_recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading, note_lines
-from hsmctl.screens.widgets.facts import Fact, capital, finding_lines, section
+from hsmctl.screens.widgets.facts import Fact, finding_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import hsm_mark, problems_of_hsm
+from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.detail import Detail
@@ -52,16 +52,17 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
     counts = report.evidence.counts if report else {}
     keys, free = counts.get(KEY_METRIC, {}), counts.get(USER_METRIC, {})
     sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
+    marks, problems = hsm_marks(cluster, fleet), problems_of(cluster, fleet)
 
     def figures(hsm: Hsm) -> HsmFigures:
-        name, found = hsm.hsm_id, problems_of_hsm(cluster, hsm.hsm_id, fleet)
+        name, found = hsm.hsm_id, [each for each in problems if hsm.hsm_id in each.hsms]
         behind = max(keys.values()) - keys[name] if name in keys and found else 0
         state = hsm.state.replace("_in_progress", "…").replace("_", " ")
         if hsm.state is HsmState.ACTIVE and found:
             state = f"{counted(behind, 'key')} behind" if behind else found[0].brief
         users = limits(cluster.hsm_type).users - free[name] if name in free else None
         series = [each.value for each in sessions.get(name, ())]
-        return HsmFigures(name, hsm_mark(hsm, cluster, fleet), state, keys.get(name), users, series, behind > 0)
+        return HsmFigures(name, marks[name], state, keys.get(name), users, series, behind > 0)
 
     zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
     hsms = sorted(map(figures, cluster.hsms), key=lambda each: (not _troubled(each), each.hsm_id))

@@ -29,8 +29,10 @@ class Banner(Detail):
         return lines
 
 
-def verdict_lines(mark: Mark, word: str, sentence: str, width: int, note: str = "") -> list[Spans]:
+def verdict_lines(
+    mark: Mark, word: str, sentence: str, width: int, note: str = "", most: int | None = None
+) -> list[Spans]:
     """Show a verdict in a word and a sentence; the note stands at the right if there is room."""
-    first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), width)
+    first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), width, most)
     fits = sum(len(text) for text, _ in first) + len(note) + 2 <= width
     return [apart(first, ((note, TextRole.MUTED),), width) if fits else first, *more]

@@ -84,12 +84,13 @@ def apart(left: Spans, right: Spans, width: int) -> Spans:
     return (*fit_spans(left, max(1, room - 1)), (" ", TextRole.PLAIN), *right) if right else left
 
 
-def wrap_spans(spans: Spans, width: int) -> Iterator[Spans]:
-    """Wrap spans to this width; continuation lines are indented below the last span."""
+def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Spans]:
+    """Wrap spans to this width and at `most` so many lines; continuation lines are indented below the last span."""
     *lead, (says, role) = spans or (("", TextRole.PLAIN),)
     text = says.lstrip()
     margin = sum(cell_len(before) for before, _ in lead) + len(says) - len(text)
-    first, *more = wrap(text, max(_LONGEST, width - margin), break_on_hyphens=False) or [""]
+    room = max(_LONGEST, width - margin)
+    first, *more = wrap(text, room, break_on_hyphens=False, max_lines=most, placeholder=" …") or [""]
     yield *lead, (says[: len(says) - len(text)] + first, role)
     yield from (((" " * margin, TextRole.PLAIN), (line, role)) for line in more)
 

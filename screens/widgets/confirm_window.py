@@ -15,6 +15,7 @@ from itertools import groupby
 from typing import ClassVar
 
 from hsmctl.screens.widgets import plan_text
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
@@ -112,7 +113,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
         waivers = (each.waiver for each in plan.unmet if self._possible)
         self._reasons = {name: Input(placeholder="saved in the journal", compact=True) for name in waivers}
         self._opened = 0.0
-        title = plan_text.capital(plan.title)
+        title = capital(plan.title)
         verb = "Bring up" if title.startswith("Bring up") else title.partition(" ")[0]
         does = verb if self._whole and verb[:1].isupper() and verb[1:].islower() else "Apply"
         self._apply = Button(does, "error" if self._whole else "primary", id="apply", compact=True)
@@ -148,7 +149,7 @@ class ConfirmWindow(ModalScreen[Plan | None]):
                 if plan.permissions or self._command:
                     names = ("IAM permissions",) * bool(plan.permissions) + ("command line",) * bool(self._command)
                     lines = partial(plan_text.permission_lines, plan, command=self._command)
-                    yield _fold(plan_text.capital(" and ".join(names)), lines)
+                    yield _fold(capital(" and ".join(names)), lines)
             with VerticalGroup(classes="foot"):
                 yield from self._foot()
 

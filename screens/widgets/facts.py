@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 from textwrap import wrap
 
 from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.state.problem import Problem
 from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
@@ -24,11 +24,6 @@ Fact = tuple[str, str]
 
 _NAMES = 12
 """Least width of the names in a section, so that the values of all sections line up."""
-
-
-def capital(text: str) -> str:
-    """Begin with a capital letter, unless the first word is a name such as `hsm-a` or `ops_cu`."""
-    return text[:1].upper() + text[1:] if re.match(r"(?!hsmctl)[a-z]+([ ,]|: |$)", text) else text
 
 
 def section(title: str, facts: Iterable[Fact], width: int) -> list[Spans]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ARM, ATTENTION, DISARM, FLEET, OPERATION, PAUSE, REFRESH
@@ -51,6 +51,10 @@ class Header(Widget):
         if shown != self._shown:
             self._shown = shown
             self.refresh()
+
+    def on_resize(self) -> None:
+        """Choose the words for the new width."""
+        cast("BaseScreen", self.screen).update_header()
 
     def render(self) -> Content:
         """Draw the line. Names are shortened where there is no room."""

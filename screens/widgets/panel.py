@@ -18,7 +18,10 @@ class Area(Widget):
 
 
 class Split(Area):
-    """A list and its details. With the class `-beside` they stand side by side from 100 columns on, else from 160."""
+    """A list and its details. They stand side by side from 160 columns on, with the class `-beside` from 100.
+
+    Above its details, a `-fitted` list is only as high as its rows. A list without details is `-alone`.
+    """
 
 
 class Panel(Widget):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame
@@ -43,7 +44,7 @@ class PasswordWindow(ModalScreen[Secret | None]):
 
     def compose(self) -> ComposeResult:
         """A field that hides what is typed."""
-        with Frame(self._prompt[:1].upper() + self._prompt[1:], ("enter submit", "esc cancel")):
+        with Frame(capital(self._prompt), ("enter submit", "esc cancel")):
             yield self._typed
             yield self._note
 

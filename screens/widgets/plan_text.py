@@ -9,6 +9,7 @@ from itertools import groupby
 from textwrap import wrap
 
 from hsmctl.screens.state.hints import ui_hint
+from hsmctl.screens.widgets.capitals import capital
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
@@ -22,12 +23,6 @@ Numbered = tuple[int, Step]
 _MARGIN = 13
 """Width of the names of effects."""
 _FINGERPRINT = re.compile(r"SHA-256 ([0-9a-fA-F:]{64,})")
-
-
-def capital(text: str) -> str:
-    """Begin with a capital letter, unless the first word is an id, a name or an abbreviation."""
-    first = text.partition(" ")[0]
-    return text[:1].upper() + text[1:] if first.isalpha() and first.islower() and first != "hsmctl" else text
 
 
 def heading(text: str) -> Spans:

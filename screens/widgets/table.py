@@ -12,6 +12,7 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.widgets.capitals import heading_text
 from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
@@ -139,7 +140,6 @@ def natural_key(text: str) -> tuple[Any, ...]:
     return tuple(int(part.replace(",", "")) if index % 2 else part for index, part in enumerate(parts))
 
 
-_ABBREVIATIONS = {each.upper(): each for each in ("AZ", "CA", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "TLS", "UTC")}
 _MARKED: Span = ("•", TextRole.ACCENT)
 
 
@@ -167,7 +167,7 @@ class TableView(ScrollView, Generic[Item]):
         self._identity = identity
         self._empty = tuple(empty)
         self._layout: ColumnLayout[Item] = ColumnLayout()
-        self._arranged_for = 0
+        self._arranged_for = 0, 0
         self._head_height = _height(columns)
         self._brush = SpanPainter(self)
         self._strips: LRUCache[tuple[int, bool], Strip] = LRUCache(512)
@@ -200,6 +200,7 @@ class TableView(ScrollView, Generic[Item]):
 
         Textual's own method adds border and padding to each line at every key press; this table has neither.
         """
+        self._fit()  # a table that appears again at its old size gets no Resize event
         filters, (_, background), width = self.get_line_filters(), self.background_colors, self.region.width
         scrolled, plain = self.scroll_offset.y, self._brush.style(TextRole.PLAIN)
         strips = [self._at(y, scrolled).adjust_cell_length(width, plain) for y in crop.line_range]
@@ -250,7 +251,12 @@ class TableView(ScrollView, Generic[Item]):
         self._strips.clear()
         self._head_height = _height(self.rows.columns) if self.rows.items or not self._empty else 0
         self._layout = lay_out(columns, self.rows.items, self._room)
-        self._arranged_for = self.size.width
+        self._arranged_for = self.size.width, self._room
+
+    def _fit(self) -> None:
+        """Arrange the columns again if their room has changed."""
+        if self._arranged_for != (self.size.width, self._room):
+            self._arrange()
 
     @property
     def _room(self) -> int:
@@ -277,7 +283,7 @@ class TableView(ScrollView, Generic[Item]):
         order = self.rows.order
         sorted_here = order is not None and column.sortable and order.column == column.name and y == height - 1
         arrow = ("↓" if order.descending else "↑") if order and sorted_here else ""
-        return f"{_capitalized(column.head(y, height))}{arrow}"
+        return f"{heading_text(column.head(y, height))}{arrow}"
 
     def _line(self, row: int, *, at_cursor: bool) -> Strip:
         strip = self._strips.get((row, at_cursor))
@@ -299,14 +305,6 @@ class TableView(ScrollView, Generic[Item]):
         leads = chain((first,), repeat((" " * self._layout.gap, TextRole.PLAIN)))
         spans = (span for lead, cell in zip(leads, cells, strict=False) for span in (lead, *cell))
         return self._brush.strip(spans, self.size.width, over)
-
-
-def _capitalized(heading: str) -> str:
-    """Write the name of a column as a word, unless it is an abbreviation or no name."""
-    if not heading.isupper():
-        return heading
-    first, *more = (_ABBREVIATIONS.get(word, word.lower()) for word in heading.split(" "))
-    return " ".join((first[:1].upper() + first[1:], *more))
 
 
 def _height(columns: Sequence[TableColumn[Any]]) -> int:
@@ -482,14 +480,9 @@ class Table(TableView[Item], can_focus=True):
         self._arrange()
         self._measure()
 
-    def on_show(self) -> None:
-        """Fit the columns if the rows were set while the table was hidden, and so had no width."""
-        if self._arranged_for != self.size.width:
-            self.on_resize()
-
     def on_resize(self) -> None:
         """Fit the columns to the new width."""
-        self._arrange()
+        self._fit()
         self._measure()
         self._follow()
 

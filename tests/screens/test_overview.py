@@ -99,3 +99,30 @@ async def test_no_hsm_is_shown_as_good_while_its_health_cannot_be_read():
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
         await stage.sees("? UNKNOWN", "? hsm-")
         assert "✓ hsm-" not in stage.text
+
+
+async def test_a_blocked_path_names_client_and_hsm_everywhere(tmp_path):
+    world = healthy()
+    FAULTS["net-acl"](world)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
+        await stage.sees_line("× BLOCKED", "1 problem: network blocked")
+        await stage.sees("app1 cannot reach ")
+        await stage.enter(f"hsm {HSMS[1]}")
+        await stage.sees_line("× BLOCKED", "app1 cannot reach this HSM")
+
+
+async def test_slow_aws_is_a_problem_from_the_second_slow_answer_until_a_fast_one():
+    world, delays = World(), [0, 2, 2, 0]
+    clusters = world.plane.clusters
+
+    def slowly(ids=()):
+        world.clock.sleep(delays[0])
+        return clusters(ids)
+
+    world.plane.clusters = slowly
+    async with started(world) as stage:
+        await stage.sees("HEALTHY")
+        for shown in (False, True, False):
+            del delays[0]
+            await stage.app.sessions.members[0].look()
+            await (stage.sees if shown else stage.misses)("AWS is slow: it took")

@@ -148,6 +148,33 @@ def test_what_one_door_found_is_shown_until_it_is_seen_to_be_gone(fault: str, do
     assert [ask(repaired, *words.split()).code for words in ("status", door, "status")] == [1, 0, 0]
 
 
+@pytest.mark.parametrize(
+    ("faults", "problems"),
+    [
+        (["net-route"], ["reach critical"]),
+        (["key-missing", "net-route"], ["keys critical", "reach critical"]),
+        (["key-missing", "client-stale"], ["keys critical", "keys unknown"]),
+    ],
+)
+def test_an_incomplete_check_adds_no_second_problem_for_one_cause(faults: list[str], problems: list[str]) -> None:
+    world = healthy()
+    for fault in faults:
+        FAULTS[fault](world)
+    ask(world, "sync", "check")
+    (cluster,) = ask(world, "status", "-o", "json").document["data"]["clusters"]
+    found = [each for each in cluster["findings"] if each["severity"] not in QUIET]
+    assert sorted(f"{each['topic']} {each['severity']}" for each in found) == problems
+    assert sum("db-kek" in each["says"] for each in found) == ("key-missing" in faults)
+
+
+def test_a_check_that_a_blocked_path_cut_short_is_unknown_once_the_path_is_open() -> None:
+    world, repaired = healthy(), healthy()
+    FAULTS["net-route"](world)
+    ask(world, "sync", "check")
+    repaired.history = world.history
+    assert [ask(repaired, *words.split()).code for words in ("status", "sync check", "status")] == [6, 0, 0]
+
+
 def test_status_does_not_pass_over_a_damaged_journal() -> None:
     world = healthy()
     world.journal.damaged = lambda: (3,)

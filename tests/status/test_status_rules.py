@@ -139,6 +139,12 @@ CROWDED = replace(three_hsms(), hsms=tuple(replace(hsm, zone="eu-central-1a") fo
             "critical",
             "the path from app1 is blocked",
         ),
+        (
+            {"reach": Ok(ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": ["hsm-a", "hsm-b"]}))},
+            "reach",
+            "critical",
+            "app1 cannot reach 2 of 3 HSMs",
+        ),
         ({"reach": Ok(ClientReach(verdicts={"app1": "unknown"}))}, "reach", "unknown", "app1 is unknown"),
         ({"open_operations": Ok(("01KA",))}, "operation", "warning", "01KA was interrupted"),
         (

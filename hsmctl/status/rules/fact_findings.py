@@ -23,7 +23,7 @@ from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterE
 from hsmctl.sync.rules.cluster_evidence import EvidenceSeverity as Coverage
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.known_problems import RECENT, is_itemized, seen_in, stored_finding
+from hsmctl.sync.rules.known_problems import RECENT, gaps_of, is_itemized, seen_in, stored_finding
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 EXPIRES_SOON = timedelta(days=30)
@@ -179,16 +179,26 @@ def of_reach(reach: ClientReach) -> Iterator[StatusFinding]:
         fix = "" if severity is StatusSeverity.OK else f"hsmctl net explain --client {shell_word(client)}"
         cause = reach.causes.get(client)
         why = f": {cause.sentence.removesuffix('.')} ({cause.code})" if cause else ""
+        what = f"the path from {client} is {verdict}"
+        if verdict == "blocked" and (hsms := reach.blocked.get(client)):
+            what = f"{client} cannot reach {hsms[0] if len(hsms) == 1 else f'{len(hsms)} of {reach.hsms} HSMs'}"
         yield StatusFinding(
             topic=StatusTopic.REACH,
             severity=severity,
             brief=verdict,
-            says=f"the path from {client} is {verdict} according to the network configuration{why}",
+            says=f"{what} according to the network configuration{why}",
             cause=cause.code if cause else "",
             about=client,
             grade=Grade.INFERRED,
             fix=fix,
         )
+
+
+def follows_from_network(found: CoverageFinding | None, facts: Facts) -> bool:
+    """Whether a client misses HSMs because its path is blocked, which has a finding of its own."""
+    if found is None or found.kind is not EvidenceKind.CONNECTION or not isinstance(facts.reach, Ok):
+        return False
+    return facts.reach.value.verdicts.get(found.name) == "blocked"
 
 
 def of_sessions(cluster: Cluster, seen: Samples) -> Iterator[StatusFinding]:
@@ -345,14 +355,19 @@ def of_last_check(facts: Facts, last: LastCheck | None) -> Iterator[StatusFindin
     if last is None:
         return
     says, brief, fix = f"last sync check: {last.says}", last.verdict, ""
+    known = facts.known_problems.value if isinstance(facts.known_problems, Ok) else ()
+    gaps = gaps_of(last.at, known)
     if last.well:
         severity = StatusSeverity.OK
-    elif isinstance(facts.known_problems, Ok) and is_itemized(last.at, facts.known_problems.value):
-        severity, brief, says = (
-            StatusSeverity.OK,
-            "checked",
-            "last sync check: failed; its problems stay listed until they are fixed",
-        )
+    elif is_itemized(last.at, known):
+        severity, brief = StatusSeverity.OK, "checked"
+        says = "last sync check: failed; its problems stay listed until they are fixed"
+    elif gaps and not (gaps := [each for each in gaps if not _is_explained(each, facts)]):
+        severity, brief = StatusSeverity.OK, "checked"
+        says = "last sync check: incomplete; its cause is listed as a problem of its own"
+    elif gaps:
+        severity, brief, fix = StatusSeverity.UNKNOWN, "incomplete", "hsmctl sync check"
+        says = f"last sync check: incomplete: {gaps[0].sentence}"
     else:
         unknown = last.verdict in ("incomplete", "unknown")
         severity, fix = StatusSeverity.UNKNOWN if unknown else StatusSeverity.CRITICAL, "hsmctl sync check"
@@ -366,6 +381,14 @@ def of_last_check(facts: Facts, last: LastCheck | None) -> Iterator[StatusFindin
         time=last.at,
         fix=fix,
     )
+
+
+def _is_explained(gap: CoverageFinding, facts: Facts) -> bool:
+    """Whether what a check could not see has a finding of its own now."""
+    seen = facts.coverage.value.findings if isinstance(facts.coverage, Ok) else ()
+    if gap.kind is EvidenceKind.HSM and isinstance(facts.unhealthy, Ok):
+        return any(each.value > 0 for each in facts.unhealthy.value.get(gap.name, ())[-1:])
+    return follows_from_network(gap, facts) or any(each.identity == gap.identity for each in seen)
 
 
 def of_known_problems(facts: Facts, problems: Sequence[KnownProblem]) -> Iterator[StatusFinding]:

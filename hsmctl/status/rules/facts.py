@@ -50,6 +50,8 @@ class ClientReach:
     hsms: int = 0
     reached: Mapping[str, int] = field(default_factory=dict)
     """How many of these HSMs each client reaches."""
+    blocked: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The HSMs to which a path of each client is blocked."""
     links: Mapping[str, str] = field(default_factory=dict)
     """What each client connects through, such as VPC peering."""
 

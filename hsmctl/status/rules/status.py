@@ -20,6 +20,7 @@ from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS
 from hsmctl.status.rules.cluster_findings import PARKED, of_hsms, of_parking, of_state, of_type, of_zones
 from hsmctl.status.rules.fact_findings import (
+    follows_from_network,
     of_backup,
     of_capacity,
     of_certificates,
@@ -37,7 +38,6 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.finding import StatusFinding, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.cluster_evidence import EvidenceKind
 
 T = TypeVar("T")
 
@@ -112,17 +112,11 @@ def cluster_status(facts: Facts, oldest_backup: timedelta) -> ClusterStatus:
         *earlier,
     ]
     order = list(StatusSeverity)
-    found = [each for each in found if not follows_from_network(each, facts)]
+    found = [each for each in found if not follows_from_network(each.details, facts)]
     ranked = tuple(sorted(dict.fromkeys(found), key=lambda each: order.index(each.severity)))
     return ClusterStatus(
         cluster=facts.cluster, findings=ranked, errors=_errors(facts), not_asked=_not_asked(facts), facts=facts
     )
-
-
-def follows_from_network(finding: StatusFinding, facts: Facts) -> bool:
-    """Whether a client misses HSMs because its path is blocked, which has a finding of its own."""
-    lost = finding.details is not None and finding.details.kind is EvidenceKind.CONNECTION
-    return lost and isinstance(facts.reach, Ok) and facts.reach.value.verdicts.get(finding.about) == "blocked"
 
 
 def worst_first(statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:

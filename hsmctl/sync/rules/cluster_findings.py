@@ -30,6 +30,11 @@ from hsmctl.sync.rules.key_location import KeyLocator
 from hsmctl.sync.rules.user_findings import explains_user_counts, missed_clue, user_findings
 
 _COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
+_UNREAD = {
+    EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
+    EvidenceLevel.HOST: "The check through the client host is incomplete",
+    EvidenceLevel.LOGIN: "Not all keys were checked",
+}
 
 
 def cluster_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
@@ -86,7 +91,8 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     kind, connected, active = EvidenceKind.CONNECTION, evidence.connected, len(evidence.active)
     for level, why in evidence.failures.items():
         if why not in map(str, evidence.failed_logins.values()):
-            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level)
+            headline = f"{_UNREAD[level]}: {why}"
+            yield CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
     if connected is not None and connected < active - len(evidence.unhealthy):
         says = f"connected to {connected} of {active} ACTIVE HSMs; its report covers only those"
         repair = f"hsmctl net probe --client {shell_word(evidence.host)}"

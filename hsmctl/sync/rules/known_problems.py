@@ -30,9 +30,9 @@ RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""
 CLIENT, LOGIN = "client", "login"
 """The first words of the subjects of a client host and of a password."""
-CHECK, LISTING = "check", "listing"
-"""Subjects of notes, which are no problems: when the problems of a whole check were last stored, and when checks listed
-the same missing keys."""
+CHECK, GAP, LISTING = "check", "gap", "listing"
+"""Subjects of notes, which are no problems: when the problems of a whole check were last stored, what kept a check from
+seeing everything, and when checks listed the same missing keys."""
 _MOST = 100
 """The most problems that are stored about one subject."""
 _LISTINGS, _BETWEEN_LISTINGS = 13, timedelta(minutes=5)
@@ -94,6 +94,22 @@ def is_itemized(checked_at: datetime, known: Sequence[KnownProblem]) -> bool:
     return any(each.subject == CHECK and each.at >= checked_at for each in known)
 
 
+def check_notes(report: CoverageReport, now: datetime) -> list[KnownProblem]:
+    """The note that says how much of a check's verdict its stored problems explain."""
+    others = [each for each in report.problems if not is_kept(each) and each.kind is not EvidenceKind.COUNT]
+    if not others:
+        return [KnownProblem(CHECK, now, "")] if report.problems else []
+    if all(each.severity is EvidenceSeverity.UNSEEN for each in others):
+        return [KnownProblem(GAP, now, "", encoded(each)) for each in others[:_MOST]]
+    return []
+
+
+def gaps_of(checked_at: datetime, known: Sequence[KnownProblem]) -> list[CoverageFinding]:
+    """What a check could not see, if all else that it found was stored one by one."""
+    notes = (each for each in known if each.subject == GAP and each.at >= checked_at)
+    return list(filter(None, map(stored_finding, notes)))
+
+
 def to_store(seen: Seen, known: Sequence[KnownProblem], now: datetime) -> Iterator[KnownProblem]:
     """The problems as they are stored."""
     earlier = _by_identity(known)
@@ -115,7 +131,7 @@ def dated(report: CoverageReport, known: Sequence[KnownProblem], now: datetime) 
 
 
 def _by_identity(known: Sequence[KnownProblem]) -> Mapping[object, CoverageFinding]:
-    return {found.identity: found for found in map(stored_finding, known) if found}
+    return {found.identity: found for each in known if each.says and (found := stored_finding(each))}
 
 
 def _dated(finding: CoverageFinding, known: Mapping[object, CoverageFinding], now: datetime) -> CoverageFinding:

@@ -1,0 +1,24 @@
+"""Capital letters for sentences and headings. Names such as `hsm-a` and `ops_cu` stay as they are."""
+
+from __future__ import annotations
+
+import re
+
+_ABBREVIATIONS = {
+    each.lower(): each for each in ("ARN", "AZ", "CA", "CSR", "HSM", "HSMs", "ID", "IP", "KMS", "MFA", "TLS", "UTC")
+}
+_FIRST_WORD = re.compile(r"(?!hsmctl)[a-z]+(?=[ ,]|: |$)")
+
+
+def capital(text: str) -> str:
+    """Begin with a capital letter, unless the first word is a name."""
+    first = _FIRST_WORD.match(text)
+    return _ABBREVIATIONS.get(first[0], first[0].capitalize()) + text[first.end() :] if first else text
+
+
+def heading_text(name: str) -> str:
+    """Write the name of a column as a word, unless it is an abbreviation or no name."""
+    if not name.isupper():
+        return name
+    words = " ".join(_ABBREVIATIONS.get(word, word) for word in name.lower().split(" "))
+    return words[:1].upper() + words[1:]
