@@ -127,7 +127,7 @@ class _Prover:
         if key["class"] not in (_PRIVATE, _SECRET):
             return _no_proof("it is not a usable key")
         if self._only is not None and _name(key) not in self._only:
-            return _no_proof("the rule was not selected")
+            return _no_proof("it was not selected for this check")
         ways = _allowed_ways(key["class"], key["key_type"], key["attributes"])
         if not ways or _is(key, "always_authenticate"):
             return _no_proof(_why_not(key))
