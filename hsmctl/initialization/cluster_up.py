@@ -16,6 +16,7 @@ from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings_hints import ADD_CRYPTO_USER, ALLOW_SUDO, SET_HARDWARE_ROOTS
 from hsmctl.base.text_format import counted, shell_word
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cluster.clusters import Clusters
@@ -55,6 +56,8 @@ from hsmctl.initialization.rules.up_steps import (
 SWITCH_CLIENT = "--switch-client"
 _BUYING = (ClusterAction.CREATE_CLUSTER, ClusterAction.WAIT_CLUSTER, ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
 _CA_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --trust-anchor FILE"
+_STORED_WAIVERS = {SafetyCheck.ZONES: "<SafetyCheck.ZONES: 'zones'>"}
+"""The checks that `cluster up` can waive, as the digest of its options spells them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,8 +80,23 @@ class UpRequest:
 
     @property
     def digest(self) -> str:
-        """The same for the same options."""
-        return sha256(repr(self).encode()).hexdigest()[:16]
+        """The same for the same options.
+
+        The journal keeps it, so the text that is hashed is a stored format: its names and their order stay. A new
+        option is added to it only when it is given.
+        """
+        new = self.new
+        waivers = ", ".join(f"{_STORED_WAIVERS[check]}: {reason!r}" for check, reason in self.waivers.items())
+        text = (
+            f"UpRequest(name={self.name!r}, hsms={self.hsms!r}, "
+            f"new=NewCluster(subnets={new.subnets!r}, hsm_type={new.hsm_type!r}, mode={new.mode!r}, "
+            f"network_type={new.network_type!r}, retention_days={new.retention_days!r}, tags={new.tags!r}, "
+            f"backup={new.backup!r}), "
+            f"authority={self.authority!r}, identity={self.identity!r}, sink={self.sink!r}, "
+            f"second_admin={self.second_admin!r}, second_sink={self.second_sink!r}, peers={self.peers!r}, "
+            f"csr_out={self.csr_out!r}, switch_client={self.switch_client!r}, waivers={{{waivers}}})"
+        )
+        return sha256(text.encode()).hexdigest()[:16]
 
 
 class ClusterUp(Service):

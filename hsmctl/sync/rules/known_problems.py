@@ -6,25 +6,20 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
-from typing import Any
 
-from hsmctl.base.evidence import Grade
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.json_encoding import encoded
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.state.rules.past_check import KEYS, POLICIES, USERS, KnownProblem
 from hsmctl.sync.rules.cluster_evidence import (
-    Certainty,
-    Clue,
     ClusterEvidence,
     CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
-    NextStep,
-    StepAction,
 )
 from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.stored_findings import from_details, to_details
 
 RECENT = timedelta(hours=24)
 """For how long the result of one command is shown by the others."""
@@ -100,7 +95,7 @@ def check_notes(report: CoverageReport, now: datetime) -> list[KnownProblem]:
     if not others:
         return [KnownProblem(CHECK, now, "")] if report.problems else []
     if all(each.severity is EvidenceSeverity.UNSEEN for each in others):
-        return [KnownProblem(GAP, now, "", encoded(each)) for each in others[:_MOST]]
+        return [KnownProblem(GAP, now, "", to_details(each)) for each in others[:_MOST]]
     return []
 
 
@@ -118,7 +113,7 @@ def to_store(seen: Seen, known: Sequence[KnownProblem], now: datetime) -> Iterat
             if isinstance(each, str):
                 yield KnownProblem(subject, now, each)
             else:
-                yield KnownProblem(subject, now, each.sentence, encoded(_dated(each, earlier, now)))
+                yield KnownProblem(subject, now, each.sentence, to_details(_dated(each, earlier, now)))
         if more := len(found[_MOST:]):
             yield KnownProblem(subject, now, f"{more:,} more problems with {subject}")
 
@@ -166,23 +161,4 @@ def _digest(evidence: ClusterEvidence) -> str:
 
 def stored_finding(problem: KnownProblem) -> CoverageFinding | None:
     """The finding behind a stored problem; None if only its sentence was stored, or another version stored it."""
-    try:
-        return _finding(problem.details)
-    except (KeyError, TypeError, ValueError):
-        return None
-
-
-def _finding(kept: Any) -> CoverageFinding:  # noqa: ANN401 - JSON
-    typed = {
-        "kind": EvidenceKind(kept["kind"]),
-        "severity": EvidenceSeverity(kept["severity"]),
-        "source": EvidenceLevel(kept["source"]),
-        "grade": Grade(kept["grade"]),
-        "certainty": Certainty(kept["certainty"]),
-        "since": kept["since"] and datetime.fromisoformat(kept["since"]),
-        "facts": tuple(map(tuple, kept["facts"])),
-        "clues": tuple(Clue(**each) for each in kept["clues"]),
-        "steps": tuple(NextStep(**each | {"action": StepAction(each["action"])}) for each in kept["steps"]),
-        **{name: tuple(kept[name]) for name in ("hsms", "candidates", "references")},
-    }
-    return CoverageFinding(**kept | typed)
+    return from_details(problem.details)
