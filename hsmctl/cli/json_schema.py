@@ -60,10 +60,5 @@ def _schema(hint: Any) -> Mapping[str, object]:  # noqa: ANN401 - a type, of any
 
 
 def _object(properties: Mapping[str, object]) -> dict[str, object]:
-    """An object with exactly these properties."""
-    return {
-        "type": "object",
-        "properties": dict(properties),
-        "required": list(properties),
-        "additionalProperties": False,
-    }
+    """An object with these properties. It may have others, because later versions add fields."""
+    return {"type": "object", "properties": dict(properties), "required": list(properties)}

@@ -193,6 +193,21 @@ def test_a_document_without_a_field_does_not_match(tmp_path: Path) -> None:
         validate(document, "hsm.list@1")
 
 
+def test_a_saved_schema_accepts_added_fields_and_these_tests_notice_them(tmp_path: Path) -> None:
+    saved = json.loads(hsmctl(World(), "help", "schema", "hsm.list", folder=tmp_path).out)
+    document = hsmctl(World(), "hsm", "list", "-o", "json", folder=tmp_path).document
+    for place in (document, document["data"][0]):
+        place["added"] = 1
+        jsonschema.validate(document, saved)
+        with pytest.raises(jsonschema.ValidationError, match="'added' was unexpected"):
+            validate(document, "hsm.list@1")
+        del place["added"]
+
+
+def test_no_shipped_schema_forbids_added_fields() -> None:
+    assert [path.name for path in FOLDER.iterdir() if '"additionalProperties": false' in path.read_text()] == []
+
+
 if __name__ == "__main__":
     FOLDER.mkdir(exist_ok=True)
     for each in views():
