@@ -17,6 +17,15 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
+from hsmctl.base.settings_clusters import (
+    ID_PREFIX,
+    PLACEHOLDER,
+    depends_on_name,
+    differs_by_cluster,
+    for_cluster,
+    is_template,
+)
+from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER
 from hsmctl.base.settings_loader import config_path, load_lab_context
 
 if TYPE_CHECKING:
@@ -75,6 +84,8 @@ class Connection:
     """Adapters that stand in for those of these classes; tests give fakes."""
     _parts: dict[Callable[..., Any], Any] = field(default_factory=dict, init=False, repr=False)
     _user: Login | None = field(default=None, init=False, repr=False)
+    _cluster_names: dict[str, str] = field(default_factory=dict, init=False, repr=False)
+    """The Name tags of the clusters whose settings were asked for, by id."""
 
     def use(self, kind: Callable[..., T]) -> T:
         """This connection's service or adapter of a class, made when it is first asked for.
@@ -97,6 +108,31 @@ class Connection:
     def context(self) -> Context:
         """The context in force."""
         return self.settings.context
+
+    def context_of(self, cluster: Cluster | str | None) -> Context:
+        """The context with the users, passwords, CA file and client hosts of one cluster.
+
+        A text is the cluster's id, or the name of a cluster that has yet to be created. Without a cluster it is the
+        context as written. AWS is asked for the Name tag of an id once, and only if a setting depends on it.
+        """
+        if not cluster:
+            return self.context
+        if not isinstance(cluster, str):
+            if cluster.cluster_id:
+                self._cluster_names[cluster.cluster_id] = cluster.name
+            return for_cluster(self.context, cluster.cluster_id, cluster.name)
+        if not cluster.startswith(ID_PREFIX):
+            return for_cluster(self.context, "", cluster)
+        if cluster not in self._cluster_names:
+            self._cluster_names[cluster] = self.account.anywhere(cluster).name if depends_on_name(self.context) else ""
+        return for_cluster(self.context, cluster, self._cluster_names[cluster])
+
+    def host_names(self, cluster: Cluster | str | None) -> tuple[str, ...]:
+        """The client hosts that the context gives a cluster and that can run programs, in its order."""
+        usable = self.consoles.names()
+        if not self.context.cluster:
+            return usable
+        return tuple(entry.name for entry in self.context_of(cluster).clients if entry.name in usable)
 
     @cached_property
     def clock(self) -> Clock:
@@ -326,9 +362,9 @@ class Connection:
                 raise Conflict(f"{name} now refers to a different token", why, "hsmctl config show")
         raise Conflict(f"no HSM or token {name}", "it existed when the plan was made", "hsmctl key list")
 
-    def stored_login(self) -> Login | None:
+    def stored_login(self, cluster: Cluster | str | None = None) -> Login | None:
         """The crypto user that checks keys; None if its password would have to be typed."""
-        return self.checking_login() if is_stored(self.context.password) else None
+        return self.checking_login(cluster) if is_stored(self.context_of(cluster).password) else None
 
     def replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
         """Where the keys of a cluster can be asked: its HSMs in the lab, the context's tokens elsewhere.
@@ -370,13 +406,15 @@ class Connection:
             return self._user
         owner = self.login_entry(replica)
         prompt = Prompt(PromptKind.PASSWORD, self.login_name(replica))
-        return _login(owner.user, self.secret(owner.password or Source(SourceKind.PROMPT), prompt))
+        return _login(owner.user, self.secret(owner.password or Source(SourceKind.PROMPT), prompt, replica.cluster_id))
 
     def login_name(self, replica: Replica) -> str:
         """Whose password a replica gets. A typed one is reused by this name, so unrelated tokens never share it."""
-        owner, context = self.login_entry(replica), self.context
-        name, realm = owner.user or replica.name, replica.cluster_id or replica.name
-        if owner is context:
+        owner = self.login_entry(replica)
+        context = self.context
+        name = owner.user or replica.name
+        realm = replica.cluster_id or replica.name
+        if isinstance(owner, Context):
             return name
         realms = {entry.cluster or entry.name for entry in context.tokens if (entry.user or entry.name) == name}
         in_context = replica.cluster_id in (context.clusters or {realm})
@@ -384,33 +422,59 @@ class Connection:
         return f"{name} on {realm}" if is_shared else name
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
-        """The settings that name the crypto user of a replica: its token's, else the context's."""
-        return next((entry for entry in self.context.tokens if entry.name == replica.name), None) or self.context
+        """The settings that name the crypto user of a replica: its token's, else its cluster's."""
+        for entry in self.context.tokens:
+            if entry.name == replica.name and not (entry.password and is_template(entry.password)):
+                return entry
+        context = self.context_of(replica.cluster_id)
+        return next((entry for entry in context.tokens if entry.name == replica.name), context)
 
-    def checking_login(self) -> Login | None:
+    def checking_login(self, cluster: Cluster | str | None = None) -> Login | None:
         """The crypto user that checks keys; None where the context does not name one with its password."""
-        user, source = self.context.user, self.context.password
-        return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user))) if user and source else None
+        context = self.context_of(cluster)
+        if not context.user or context.password is None:
+            return None
+        return _login(context.user, self.secret(context.password, Prompt(PromptKind.PASSWORD, context.user), cluster))
 
-    def further_logins(self) -> tuple[Login, ...]:
+    def further_logins(self, cluster: Cluster | str | None = None) -> tuple[Login, ...]:
         """The other crypto users whose keys a sync check lists."""
-        users = dict.fromkeys(user.lower() for user in self.context.crypto_users)
-        sources = {user: self.context.passwords.get(user, Source(SourceKind.PROMPT)) for user in users}
+        context = self.context_of(cluster)
+        users = dict.fromkeys(user.lower() for user in context.crypto_users)
+        sources = {user: context.passwords.get(user, Source(SourceKind.PROMPT)) for user in users}
         return tuple(
-            _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user)))
+            _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster))
             for user, source in sources.items()
-            if user != self.context.user.lower()
+            if user != context.user.lower()
         )
 
-    def secret(self, source: Source, prompt: Prompt) -> Secret:
-        """The secret from its source, read once in a run."""
-        return self.passwords.of(source, prompt, self._asker(source))
+    def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None = None) -> Secret:
+        """The secret from its source, read once in a run; a typed one is asked for once for each cluster."""
+        return self._cached(self.passwords, source, prompt, cluster)
 
-    def asked(self, prompt: Prompt) -> Secret:
-        """A secret that is read once for each change: from where the context keeps a user's password, else typed."""
+    def asked(self, prompt: Prompt, cluster: Cluster | str | None = None) -> Secret:
+        """A secret that is read once for each change: from where the cluster's password is kept, else typed."""
         known = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
-        source = (self.context.password_source(prompt.owner) if known else None) or Source(SourceKind.PROMPT)
-        return self.answers.of(source, prompt, self._asker(source))
+        source = self.context_of(cluster).password_source(prompt.owner) if known else None
+        return self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
+
+    def _cached(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+        """What is typed for one cluster is never used for another."""
+        if is_template(source):
+            why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
+            raise UsageError(prompt, why, SET_TOKEN_CLUSTER)
+        if source.kind is not SourceKind.PROMPT or not cluster:
+            return cache.of(source, prompt, self._asker(source))
+        cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id
+        typed_for_cluster = Source(SourceKind.PROMPT, (cluster_id,))
+        return cache.of(typed_for_cluster, prompt, lambda _: self.ask(self._naming_cluster(prompt, cluster_id)))
+
+    def _naming_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
+        """The prompt with the cluster's id, where the operator could think of another cluster."""
+        others = {*self._cluster_names, *self.context.clusters, *(entry.cluster for entry in self.context.tokens)}
+        others -= {cluster_id, ""}
+        if prompt.owner.endswith(cluster_id) or not (others or differs_by_cluster(self.context)):
+            return prompt
+        return Prompt(prompt.kind, f"{prompt.owner} on {cluster_id}", again=prompt.again)
 
     def _asker(self, source: Source) -> Callable[[Prompt], Secret]:
         if not source.in_aws:

@@ -16,7 +16,7 @@ from hsmctl.base.errors import Denied
 
 if TYPE_CHECKING:
     from hsmctl.base.secret import Source
-    from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+    from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
@@ -55,6 +55,8 @@ class Context:
     subnets: Mapping[str, str] = field(default_factory=dict)
     tokens: tuple[TokenEntry, ...] = ()
     clients: tuple[ClientEntry, ...] = ()
+    cluster: Mapping[str, ClusterEntry] = field(default_factory=dict)
+    """What single clusters have of their own, by id or Name tag; `Connection.context_of` applies it."""
     ssh_config: Path | None = None
     """SSH configuration to use instead of that of the user and the system."""
     deep_allow: tuple[str, ...] = ()

@@ -1,9 +1,10 @@
-"""The tokens and client hosts that a context lists."""
+"""The tokens, client hosts and clusters that a context lists."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from hsmctl.base.secret import Source
 
@@ -60,3 +61,16 @@ class ClientEntry:
     def remote(self) -> bool:
         """Whether it is another machine on which hsmctl can run programs."""
         return bool(self.host or self.exec)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterEntry:
+    """The settings that one cluster has instead of the context's; what it does not set is inherited."""
+
+    user: str = ""
+    password: Source | None = None
+    passwords: Mapping[str, Source] = field(default_factory=dict)
+    crypto_users: tuple[str, ...] | None = None
+    customer_ca: Path | None = None
+    clients: tuple[str, ...] | None = None
+    """Names of the context's client hosts, in the order in which they are asked."""

@@ -58,6 +58,14 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
         "config_folder": '"/opt/cloudhsm/etc"',
         "sudo": "true",
     },
+    "cluster": {
+        "user": '"app"',
+        "password": '{ secretsmanager = "hsm/orders/app" }',
+        "passwords": '{ admin = { secretsmanager = "hsm/orders/admin" } }',
+        "crypto_users": '["app_pay"]',
+        "customer_ca": '"ordersCA.crt"',
+        "clients": '["app1"]',
+    },
     "waivers": {"rule": '"NW-01"', "reason": '"ticket 4711"', "until": "2027-03-31", "about": '"cluster-*"'},
     "ui": {"theme": '"hsmctl-contrast"', "keys": '{ refresh = "f5" }'},
 }
@@ -74,13 +82,14 @@ _HINT = re.compile(r"(.*)under (\[\[?(?:context\..+?|ui)\]\]?) write (.+)")
 _NEXT_SETTING = re.compile(r" and (?=[\w.-]+ = )")
 
 
-def toml_hint(says: str, *settings: str, table: str = "context", context: str = _ANY) -> str:
+def toml_hint(says: str, *settings: str, table: str = "context", context: str = _ANY, cluster: str = "orders") -> str:
     """A hint that ends with settings of a table: whole lines, or keys, which get their example values.
 
     Without settings it shows a new entry of a list of tables.
     """
     name = _key(context)
-    head = {"context": f"[context.{name}]", "ui": "[ui]"}.get(table, f"[[context.{name}.{table}]]")
+    heads = {"context": f"[context.{name}]", "cluster": f"[context.{name}.cluster.{_key(cluster)}]", "ui": "[ui]"}
+    head = heads.get(table, f"[[context.{name}.{table}]]")
     examples = EXAMPLES[table]
     lines = (f"{each} = {examples[each]}" if each in examples else each for each in settings or ENTRIES[table])
     return f"{says}: under {head} write {' and '.join(lines)}"

@@ -17,6 +17,7 @@ from typing import Any
 
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.home_paths import at_home
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings, Ui
 from hsmctl.base.settings_lines import key_lines, line_of
 from hsmctl.base.settings_values import context_values, nearest, refuse_unknown, table, ui_values
@@ -169,7 +170,7 @@ def _with_state(context: Context, environ: Mapping[str, str]) -> Context:
 
 
 def _named_path(environ: Mapping[str, str], name: str) -> Path | None:
-    return Path(environ[name]).expanduser().absolute() if environ.get(name) else None
+    return at_home(environ[name]).absolute() if environ.get(name) else None
 
 
 def _platform_folder(kind: str) -> Path:

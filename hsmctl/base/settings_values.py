@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.home_paths import at_home
 from hsmctl.base.secret import Source, SourceKind, parse_source
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_hints import ENTRIES, toml_hint
+from hsmctl.base.settings_hints import ADD_CLIENT, ENTRIES, toml_hint
 
 if TYPE_CHECKING:
-    from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+    from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
@@ -29,7 +30,14 @@ _THIS_MACHINE = "local"
 
 def context_values(found: Mapping[str, object], what: str, path: Path, *, of_lab: bool) -> dict[str, Any]:
     """The values of the table of a context by key; the lab has additional keys."""
-    return _values(found, _LAB_KEYS if of_lab else _KEYS, what, path)
+    values = _values(found, _LAB_KEYS if of_lab else _KEYS, what, path)
+    hosts = [client.name for client in values.get("clients", ())]
+    for key, entry in values.get("cluster", {}).items():
+        for host in entry.clients or ():
+            if host not in hosts:
+                fix = nearest(host, hosts) or ADD_CLIENT
+                raise UsageError(f"{what}.cluster.{key}.clients", f"no client is named {host!r}", fix)
+    return values
 
 
 def ui_values(found: Mapping[str, object], what: str, path: Path) -> dict[str, Any]:
@@ -64,6 +72,10 @@ def _example(what: str) -> str:
     name, says = re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1], "for example"
     if found := re.fullmatch(r"ui(?:\.(theme|keys).*)?", name):
         return toml_hint(says, found[1] or "theme", table="ui")
+    if found := re.fullmatch(rf"context\.(.+?)\.cluster\.(.+?)\.({'|'.join(_CLUSTER_KEYS)})\b.*", name):
+        return toml_hint(says, found[3], table="cluster", context=found[1], cluster=found[2])
+    if found := re.fullmatch(r"context\.(.+?)\.cluster(?:\..*)?", name):
+        return toml_hint(says, "password", table="cluster", context=found[1])
     if found := re.fullmatch(rf"context\.(.+?)\.({'|'.join(ENTRIES)})(?:\[\d+\](?:\.(\w+).*)?)?", name):
         return toml_hint(says, *filter(None, [found[3]]), table=found[2], context=found[1])
     if found := re.fullmatch(rf"context\.(.+?)\.({'|'.join(_KEYS)})\b.*", name):
@@ -95,6 +107,20 @@ def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
         if row["name"] != _THIS_MACHINE and not elsewhere:
             raise UsageError(f"{what}[{place}]", "needs host, exec or source", _example(f"{what}[{place}].host"))
     return tuple(ClientEntry(**row) for row in rows)
+
+
+def _cluster_tables(raw: object, what: str, path: Path) -> Mapping[str, ClusterEntry]:
+    from hsmctl.base.settings_entries import ClusterEntry
+
+    if isinstance(raw, str | list):
+        raise UsageError(what, "not a table", "did you mean clusters?")
+    entries = {}
+    for key, entry in table(raw, what, path).items():
+        where = f"{what}.{key}"
+        if not key:
+            raise UsageError(what, "a table has no cluster ID or name", _example(what))
+        entries[key] = ClusterEntry(**_values(table(entry, where, path), _CLUSTER_KEYS, where, path))
+    return entries
 
 
 def _waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
@@ -202,7 +228,7 @@ def _kind(raw: object, what: str, path: Path) -> ContextKind:
 
 def _path(raw: object, what: str, path: Path) -> Path:
     """A path; a relative one starts at the folder of the configuration file."""
-    return path.parent / Path(_string(raw, what, path)).expanduser()
+    return path.parent / at_home(_string(raw, what, path))
 
 
 def _paths(raw: object, what: str, path: Path) -> tuple[Path, ...]:
@@ -244,6 +270,7 @@ _KEYS: Mapping[str, _Parser] = {
     "subnets": _string_map,
     "tokens": _tokens,
     "clients": _clients,
+    "cluster": _cluster_tables,
     "ssh_config": _path,
     "deep_allow": _strings,
     "canary": _flag,
@@ -279,6 +306,14 @@ _CLIENT_KEYS: Mapping[str, _Parser] = {
     "cli": _string,
     "config_folder": _string,
     "sudo": _flag,
+}
+_CLUSTER_KEYS: Mapping[str, _Parser] = {
+    "user": _string,
+    "password": _source,
+    "passwords": _sources,
+    "crypto_users": _strings,
+    "customer_ca": _path,
+    "clients": _strings,
 }
 _WAIVER_KEYS: Mapping[str, _Parser] = {"rule": _string, "reason": _string, "until": _date, "about": _string}
 _UI_KEYS: Mapping[str, _Parser] = {"theme": _string, "keys": _string_map}

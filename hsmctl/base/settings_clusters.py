@@ -1,0 +1,124 @@
+"""What a context says for one cluster: its tables `cluster.ID` and `cluster.NAME`, and `{cluster}` in a name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import Source
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+
+PLACEHOLDER = "{cluster}"
+ID_PREFIX = "cluster-"
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
+"""Such a name means nothing special in a path, a command, the name of a secret or an IAM policy."""
+
+
+def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
+    """The context as it applies to one cluster; the id is empty for a cluster that has yet to be created.
+
+    The table of the id overrides the table of the name, and both override the context.
+
+    Raises:
+        UsageError: a setting has `{cluster}`, and the cluster has neither an id nor a plain name.
+    """
+    if name.startswith(ID_PREFIX):  # a tag must not select the settings of the cluster with that id
+        name = ""
+    own = replace(context, cluster={}, clients=_unassigned_clients(context))
+    for key in (name, cluster_id):
+        if key in context.cluster:
+            own = _overridden(own, context.cluster[key], context.clients)
+    if not has_placeholder(own):
+        return own
+    word = name if _PLAIN_NAME.fullmatch(name) else cluster_id
+    if not _PLAIN_NAME.fullmatch(word):
+        why = f"the context puts the name in the place of {PLACEHOLDER}"
+        raise UsageError(f"cluster name {name!r}", why, "choose a name of letters, digits, - and _")
+    return filled(own, word)
+
+
+def depends_on_name(context: Context) -> bool:
+    """Whether the settings of a cluster can only be known with its Name tag."""
+    return has_placeholder(context) or any(not key.startswith(ID_PREFIX) for key in context.cluster)
+
+
+def differs_by_cluster(context: Context) -> bool:
+    """Whether clusters can have different settings in this context."""
+    return bool(context.cluster) or has_placeholder(context)
+
+
+def has_placeholder(context: Context) -> bool:
+    """Whether a setting of the context or of one of its tables has `{cluster}`."""
+    return any(PLACEHOLDER in text for text in _names(context))
+
+
+def is_template(source: Source) -> bool:
+    """Whether a source has `{cluster}`, so that it cannot be read without a cluster."""
+    return any(PLACEHOLDER in part for part in source.where)
+
+
+def filled(context: Context, word: str) -> Context:
+    """The context with this word in the place of `{cluster}`."""
+    customer_ca = context.customer_ca and Path(str(context.customer_ca).replace(PLACEHOLDER, word))
+    return replace(
+        context,
+        password=context.password and _filled(context.password, word),
+        passwords={user: _filled(source, word) for user, source in context.passwords.items()},
+        customer_ca=customer_ca,
+        tokens=tuple(
+            replace(token, password=token.password and _filled(token.password, word)) for token in context.tokens
+        ),
+    )
+
+
+def _filled(source: Source, word: str) -> Source:
+    return replace(source, where=tuple(part.replace(PLACEHOLDER, word) for part in source.where))
+
+
+def _names(context: Context) -> Iterator[str]:
+    """Every text in which `{cluster}` is replaced."""
+    sources = [token.password for token in context.tokens]
+    tables: list[Context | ClusterEntry] = [context, *context.cluster.values()]
+    for table in tables:
+        sources += [table.password, *table.passwords.values()]
+        yield str(table.customer_ca or "")
+    for source in filter(None, sources):
+        yield from source.where
+
+
+def _unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
+    """The client hosts that no table lists; they are for the clusters that list none."""
+    assigned = {name for entry in context.cluster.values() for name in entry.clients or ()}
+    return tuple(client for client in context.clients if client.name not in assigned)
+
+
+def _overridden(context: Context, entry: ClusterEntry, all_clients: tuple[ClientEntry, ...]) -> Context:
+    user = entry.user or context.user
+    passwords = dict(context.passwords)
+    password = context.password
+    if user.lower() != context.user.lower():
+        password = passwords.get(user.lower())
+    if entry.password:
+        password = entry.password
+        if user.lower() in passwords:  # changes look there first, and must not find another cluster's password
+            passwords[user.lower()] = entry.password
+    passwords.update(entry.passwords)
+    if not entry.password:
+        password = entry.passwords.get(user.lower(), password)
+    clients = context.clients
+    if entry.clients is not None:
+        by_name = {client.name: client for client in all_clients}
+        clients = tuple(by_name[name] for name in dict.fromkeys(entry.clients))
+    return replace(
+        context,
+        user=user,
+        password=password,
+        passwords=passwords,
+        crypto_users=context.crypto_users if entry.crypto_users is None else entry.crypto_users,
+        customer_ca=entry.customer_ca or context.customer_ca,
+        clients=clients,
+    )
