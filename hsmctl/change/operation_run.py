@@ -2,7 +2,8 @@
 
 Preconditions are checked again before every step, and each step is written to the journal before it starts. A finished
 step is never repeated, and a step that may have happened is looked for first. Steps that only wait change nothing, so
-the plan's preconditions are not checked before them.
+the plan's preconditions are not checked before them. A step that may have happened stays uncertain until it is done: a
+retry that is refused proves nothing about the earlier attempt.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
 
 _SURE = (Conflict, Denied, DeviceError, UsageError)
-"""After these errors a change certainly did not happen; after any other error that is unknown."""
+"""After these errors an attempt certainly changed nothing; after any other error that is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class Runner:
     """Finds out whether a step happened: returns its results, or None if not; also gets the result of `before`."""
     before: Callable[[Step, StepResults], StepResults] | None = None
     """Returns what to store when the step starts, so that `look` can decide later."""
+    retry: Run | None = None
+    """Runs instead of `run` if an earlier attempt may have changed something."""
     late: float = 0.0
     """Seconds after its request in which the step can still take effect although no answer arrived."""
     fresh_checks: bool = False
@@ -134,29 +137,30 @@ class OperationRun:
             before = self._ready(record, runner, found)
             number = record.number
             self._record("step-started", number=number, action=record.step.action, before=before)
-            self._confirm_lock(number)
+            self._confirm_lock(record)
             yield StepStarted(number, record.step)
             news = yield from self._tried(record, runner, found, checked_at)
         self._record("step-done", number=record.number, found=dict(news))
         yield StepDone(record.number, news)
         return news
 
-    def _confirm_lock(self, number: int) -> None:
+    def _confirm_lock(self, record: StepRecord) -> None:
         """Check the lock after the start of a step is recorded: a machine that takes it later then sees the record."""
         try:
             self.confirm_lock()
         except HsmctlError as error:
-            self._record("step-failed", number=number, error=str(error), certain=True)
+            self._record("step-failed", number=record.number, error=str(error), certain=not record.changed)
             raise
 
     def _tried(
         self, record: StepRecord, runner: Runner, found: StepResults, checked_at: datetime
     ) -> Generator[Event, None, StepResults]:
         expires = checked_at + _CHECKS_VALID if runner.fresh_checks else None
+        run = runner.retry if runner.retry and record.changed else runner.run
         try:
-            return (yield from self._follow(record.number, record.step, runner.run(record.step, found), expires))
+            return (yield from self._follow(record.number, record.step, run(record.step, found), expires))
         except HsmctlError as error:
-            sure = isinstance(error, _SURE)
+            sure = isinstance(error, _SURE) and not record.changed
             self._record("step-failed", number=record.number, error=str(error), certain=sure)
             if isinstance(error, OperationFailed):
                 self._record("operation-abandoned", reason=str(error))

@@ -293,3 +293,21 @@ def test_a_plan_without_an_account_needs_no_aws_credentials(estate: Estate) -> N
     )
     list(aws_is_away.apply(replace(plan(), account="", cluster_id=None, subject="token:dr"), estate.playbook))
     assert estate.operations().find("OP1").target == "token:dr"
+
+
+@pytest.mark.parametrize("refused_by", ["the step", "the lock"])
+def test_a_refused_retry_leaves_an_uncertain_step_uncertain(estate: Estate, refused_by: str) -> None:
+    class LostLock(OneLock):
+        def confirm(self, name: str) -> None:
+            raise Denied("the lock was taken")
+
+    estate.error = Unreachable("no answer")
+    with pytest.raises(Unreachable):
+        list(estate.operations().apply(plan(), estate.playbook))
+    estate.error = Denied("the login was refused")
+    if refused_by == "the lock":
+        estate.locks = LostLock()
+    with pytest.raises(Denied):
+        list(estate.operations().resume("OP1", estate.playbook, confirmed=True))
+    operation = estate.operations().find("OP1")
+    assert (operation.state, operation.left[0].state) == (OperationState.OPEN, StepState.UNCERTAIN)
