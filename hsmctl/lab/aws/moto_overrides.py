@@ -26,6 +26,7 @@ def gaps(account_id: str, access_key_id: str, rest: AwsService) -> Mapping[tuple
         ("iam", "GetAccountSummary"): lambda call: _with_root_mfa(rest.answer(call)),
         ("iam", "GetCredentialReport"): lambda call: _written_now(rest.answer(call)),
         ("monitoring", "ListMetrics"): lambda call: _each_metric_once(rest.answer(call)),
+        ("ssm", "PutParameter"): lambda call: rest.answer(_with_default_key(call)),
     }
 
 
@@ -38,6 +39,18 @@ def caller_arn(account_id: str, access_key_id: str, rest: AwsService, call: Call
     asked = replace(call, service="sts", headers=headers, body=b"Action=GetCallerIdentity&Version=2011-06-15")
     found = re.search(rb"<Arn>([^<]+)</Arn>", rest.answer(asked).body)
     return found[1].decode() if found else f"access key {call.access_key_id}"
+
+
+def _with_default_key(call: Call) -> Call:
+    """PutParameter without KeyId encrypts with aws/ssm, also when it overwrites; moto would keep the earlier key."""
+    try:
+        request = json.loads(call.body)
+    except ValueError:
+        return call
+    if not isinstance(request, dict) or request.get("Type") != "SecureString" or request.get("KeyId"):
+        return call
+    body = json.dumps({**request, "KeyId": "alias/aws/ssm"}).encode()
+    return replace(call, body=body, headers={**call.headers, "content-length": str(len(body))})
 
 
 def _with_root_mfa(answer: Answer) -> Answer:
