@@ -9,6 +9,7 @@ from datetime import timedelta
 from hsmctl.access.io.password_storage import PasswordStorage, password_storage
 from hsmctl.aws.secrets import AwsPassword
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
 from hsmctl.change.rules.uses import Uses
@@ -58,8 +59,16 @@ class Passwords(Service):
         return "the source set in the context" if place == FROM_CONTEXT else self.storage(place, user).says
 
     def has(self, place: str, user: str) -> bool:
-        """Whether the place holds a password."""
-        return place == FROM_CONTEXT or self.storage(place, user).read() is not None
+        """Whether the place holds a password to set.
+
+        Raises:
+            UsageError: it holds one that must not be set.
+        """
+        password = self.saved(place, user) if place == FROM_CONTEXT else self.storage(place, user).read()
+        if password is None:
+            return False
+        check_settable(password, self.says(place, user))
+        return True
 
     def saved(self, place: str, user: str) -> Secret:
         """The password in a place.
@@ -91,7 +100,7 @@ class Passwords(Service):
         else:
             storage = self.storage(place, user).pending() if pending else self.storage(place, user)
             password = storage.read() or (yield from self.save(storage, new_password()))
-        check_password(password.reveal())
+        check_settable(password, self.says(place, user))
         return password
 
     def save(self, storage: PasswordStorage, password: Secret) -> Wait[Secret]:
@@ -124,6 +133,21 @@ class Passwords(Service):
         if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True)) != password:
             raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password
+
+
+def check_settable(password: Secret, where: str) -> None:
+    """Refuse a stored password that must not become a user's.
+
+    Raises:
+        UsageError: it is a placeholder, or CloudHSM does not accept it.
+    """
+    fix = "store a strong password there, or name an empty place so that hsmctl generates one"
+    if is_placeholder(password.reveal()):
+        raise UsageError(where, "it holds a placeholder, which hsmctl does not set as a password", fix)
+    try:
+        check_password(password.reveal())
+    except UsageError as error:
+        raise UsageError(where, error.why, fix) from error
 
 
 def new_password() -> Secret:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
-from contextlib import suppress
+import re
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.errors import translated
+from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
 
@@ -19,6 +19,9 @@ _MISSING = ("ResourceNotFoundException", "ParameterNotFound")
 _EXISTS = ("ResourceExistsException", "ParameterAlreadyExists")
 _REFUSED = ("InvalidRequestException", "InvalidParameterException", "ValidationException", "LimitExceededException")
 _KEY = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
+_KEY_DENIED = re.compile(r"Access to KMS|perform: kms:|Service: (AWSKMS|Kms)")
+"""A refusal by the KMS key has the same error code as one by IAM; only AWS's message tells them apart."""
+_KEY_FIX = "allow kms:Decrypt on its KMS key, and kms:GenerateDataKey and kms:Encrypt to save; check the key policy too"
 
 
 class AwsPassword:
@@ -28,7 +31,7 @@ class AwsPassword:
         """With `pending` it is the user's next password; `user` is empty for a token without users."""
         self._aws, self._source, self._user, self._pending = aws, source, user, pending
         self._is_parameter = source.kind is SourceKind.PARAMETER
-        self._name = source.where[0] + (PENDING_SUFFIX if pending and self._is_parameter else "")
+        self._name = source.aws_name + (PENDING_SUFFIX if pending and self._is_parameter else "")
 
     @property
     def says(self) -> str:
@@ -40,7 +43,8 @@ class AwsPassword:
     @property
     def word(self) -> str:
         """The text that names this place."""
-        return f"{self._source.kind}:{self._name}"
+        field = self._source.json_field
+        return f"{self._source.kind}:{self._name}" + (f"#{field}" if field else "")
 
     def required(self) -> Secret:
         """The password.
@@ -64,7 +68,7 @@ class AwsPassword:
         # A rotation can leave its label on the version that has become the current one.
         if value is None or (self._pending and value == self._current._value()):
             return None
-        return password_in(value, self._user, self.says)
+        return password_in(value, self._user, self.says, self._source.json_field)
 
     def check_free(self) -> None:
         """Refuse a place that has a value."""
@@ -81,7 +85,9 @@ class AwsPassword:
         self.check_free()
         value = self._document(secret)
         if self._is_parameter:
-            self._call("PutParameter", Name=self._name, Value=value, Type="SecureString", Overwrite=self._pending)
+            self._call(
+                "PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=self._pending
+            )
         elif self._pending:
             self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[PENDING])
         elif self._name.startswith("arn:") or not self._call("CreateSecret", Name=self._name, SecretString=value):
@@ -99,8 +105,8 @@ class AwsPassword:
         if (value := pending._value()) is None:
             return
         if self._is_parameter:
-            self._call("PutParameter", Name=self._name, Value=value, Type="SecureString", Overwrite=True)
-            self._call("DeleteParameter", Name=pending._name)
+            self._call("PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=True)
+            self._call("DeleteParameter", Name=pending._name_to_write())
             return
         if value != self._value():
             self._call("PutSecretValue", SecretId=self._name, SecretString=value)
@@ -111,10 +117,22 @@ class AwsPassword:
     def _document(self, password: Secret) -> str:
         """The value to store; a pending password has the shape of the current one, which applications read."""
         old = self._current._value() if self._pending else None
-        members = {"username": self._user} if old is None else _members(old)
-        if members is None:
-            return "".join((*(old or "").rpartition(":")[:2], password.reveal()))
-        return json.dumps({**members, "password": password.reveal()})
+        return with_password(old, self._user, password, self._source.json_field)
+
+    def _name_to_write(self) -> str:
+        """The name of the parameter: AWS reads one by its ARN, but writes and deletes only by name.
+
+        Raises:
+            Denied: it is another account's, so that its name would mean a different parameter.
+        """
+        start, _, path = self._name.partition(":parameter/")
+        if not path:
+            return self._name
+        account = start.rpartition(":")[2]
+        if account != self._aws.identity().caller().account:
+            why = f"it belongs to account {account}, and other accounts can only read a parameter"
+            raise Denied(self.says, why, "use credentials of that account, or save the password elsewhere")
+        return f"/{path}"
 
     def _value(self) -> str | None:
         if self._is_parameter:
@@ -145,39 +163,8 @@ class AwsPassword:
                 code, why = error.response["Error"]["Code"], error.response["Error"].get("Message", "").rstrip(".")
                 if code in (*_MISSING, *_EXISTS):
                     return None
-                if code in _KEY:
-                    raise Denied(self.says, why, "allow kms:Decrypt and kms:GenerateDataKey on its KMS key") from error
+                if code in _KEY or _KEY_DENIED.search(why):
+                    raise Denied(self.says, why, _KEY_FIX) from error
                 if code in _REFUSED:
                     raise Conflict(self.says, why, "check its name, and that it is not being deleted") from error
                 raise
-
-
-def password_in(value: str, user: str, what: str) -> Secret:
-    """The password in the shapes of AWS's samples: JSON with `password`, `user:password`, or the password alone.
-
-    Raises:
-        UsageError: there is none, or it is that of another user, whose attempts it must not use up.
-    """
-    owner, password = user, value.rstrip("\r\n")
-    if (members := _members(value)) is not None:
-        owner, password = members.get("username", user), members.get("password", "")
-    elif user and ":" in password:
-        owner, _, password = password.partition(":")
-    if not password or not isinstance(password, str):
-        raise UsageError(
-            what, "it holds no password", 'store {"username": "…", "password": "…"}, or the password alone'
-        )
-    # The other name is not shown, because it can be the start of a password.
-    if user and str(owner).lower() != user.lower():
-        raise UsageError(
-            what, f"not used, because its username is not {user}", "correct the secret, or the user in the context"
-        )
-    return Secret(password)
-
-
-def _members(value: str) -> dict[str, Any] | None:
-    """The members of a JSON object; None for any other text."""
-    with suppress(ValueError, RecursionError):
-        if isinstance(found := json.loads(value), dict):
-            return found
-    return None

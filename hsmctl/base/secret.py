@@ -6,17 +6,19 @@ A `Secret` is never printed, logged or pickled, and is compared in constant time
 
 from __future__ import annotations
 
+import json
 import os
 import stat
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 from typing import Self, assert_never, final
 from weakref import WeakValueDictionary
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
-from hsmctl.base.text_file import decoded, lookalike, read_limited
+from hsmctl.base.password_flaws import looks_like_json, stray_characters
+from hsmctl.base.text_file import decoded, read_limited
 from hsmctl.base.text_format import shell_word
 
 _SHOWN = "•••"
@@ -26,16 +28,19 @@ _FORMS = (
     '{ prompt = true }, { file = "…" }, { fd = 3 }, { keyring = ["service", "user"] }, { command = ["…"] }, '
     '{ secretsmanager = "…" }, { ssm = "…" }'
 )
+EXACT_COMMAND = 'if it is correct as it is, read it with { command = ["…"], exact = true }'
 
 
 @final
 class Secret:
     """A PIN, password or passphrase; only `reveal` returns its value."""
 
-    __slots__ = ("__weakref__", "_value")
+    __slots__ = ("__weakref__", "_value", "was_refused")
 
     def __init__(self, value: str) -> None:
         self._value = value
+        self.was_refused = False
+        """Whether a login with it was refused, so that its source may hold a newer one by now."""
         _LIVE[id(self)] = self
 
     def reveal(self) -> str:
@@ -108,10 +113,13 @@ class SecretCache:
     def of(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
         """The secret from its source; the prompt names the user, so that two users never share a secret.
 
+        A stored secret is read again after it was refused. The PIN breaker sees to it that the same is not tried twice.
+
         Raises:
             HsmctlError: as `read_secret`.
         """
-        if (source, prompt) not in self._known:
+        known = self._known.get((source, prompt))
+        if known is None or (known.was_refused and source.kind not in _READ_ONCE):
             self._known[source, prompt] = read_secret(source, lambda: ask(prompt), name=str(prompt))
         return self._known[source, prompt]
 
@@ -141,6 +149,7 @@ class SourceKind(StrEnum):
 
 
 _IN_AWS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER)
+_READ_ONCE = (SourceKind.PROMPT, SourceKind.FD)
 PENDING_SUFFIX = ".pending"
 """Appended to the name of a parameter or file for a new password that is not set on the HSMs yet."""
 
@@ -152,11 +161,23 @@ class Source:
     kind: SourceKind
     where: tuple[str, ...] = ()
     """Path, number of the descriptor, keyring service and user, command with its arguments, or name or ARN in AWS."""
+    exact: bool = field(default=False, repr=False)
+    """Whether what a command prints is used even if it looks like a mistake."""
 
     @property
     def in_aws(self) -> bool:
         """Whether it is a secret or a parameter."""
         return self.kind in _IN_AWS
+
+    @property
+    def aws_name(self) -> str:
+        """The name or ARN of a secret or parameter."""
+        return self.where[0].partition("#")[0]
+
+    @property
+    def json_field(self) -> str:
+        """The field with the password, if a secret or parameter is named as `NAME#FIELD`; else empty."""
+        return self.where[0].partition("#")[2]
 
 
 def aws_source(text: str) -> Source | None:
@@ -197,7 +218,7 @@ def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 3
             service, user = source.where
             return _from_keyring(service, user)
         case SourceKind.COMMAND:
-            return _from_command(source.where, seconds)
+            return _from_command(source, seconds)
         case _:
             assert_never(source.kind)
 
@@ -219,8 +240,10 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
             return Source(SourceKind.FD, (str(number),))
         case {"keyring": [str(service), str(user)], **rest} if not rest:
             return Source(SourceKind.KEYRING, (service, user))
-        case {"command": [str(), *_] as words, **rest} if all(isinstance(word, str) for word in words) and not rest:
-            return Source(SourceKind.COMMAND, tuple(words))
+        case {"command": [str(), *_] as words, **rest} if all(isinstance(word, str) for word in words):
+            exact = rest.pop("exact", False)
+            if isinstance(exact, bool) and not rest:
+                return Source(SourceKind.COMMAND, tuple(words), exact)
         case {"secretsmanager": str(name), **rest} if name and not rest:
             return Source(SourceKind.SECRETS_MANAGER, (name,))
         case {"ssm": str(name), **rest} if name and not rest:
@@ -233,20 +256,35 @@ def _from_file(path: Path, name: str) -> Secret:
     """The content of the file without its last newline; owner and mode are checked on the open file."""
     try:
         with path.open("rb") as stream:
-            status = os.fstat(stream.fileno())
-            if status.st_uid not in (os.geteuid(), 0):
-                raise Denied(
-                    str(path),
-                    f"the file belongs to user id {status.st_uid}",
-                    f"chown {os.geteuid()} {shell_word(path)}",
-                )
-            if stat.S_IMODE(status.st_mode) & 0o077:
-                raise Denied(str(path), "other users can read or write the file", f"chmod 600 {shell_word(path)}")
+            _check_private(path, stream.fileno())
             return _from_text(read_limited(stream, str(path)), str(path))
     except OSError as error:
         raise UsageError(
             str(path), error.strerror or str(error), f"create this file with the {name} (chmod 600)"
         ) from error
+
+
+def _check_private(path: Path, descriptor: int) -> None:
+    """Refuse a file that another user owns, or that others can read or write."""
+    status = os.fstat(descriptor)
+    if status.st_uid not in (os.geteuid(), 0):
+        why = f"the file belongs to user id {status.st_uid}"
+        fix = f"chown {os.geteuid()} {shell_word(path)}"
+    elif stat.S_IMODE(status.st_mode) & 0o077:
+        why = "other users can read or write the file"
+        fix = f"chmod 600 {shell_word(path)}"
+    else:
+        return
+    if os.fstatvfs(descriptor).f_flag & os.ST_RDONLY:
+        raise Denied(str(path), f"{why}, and it is mounted read-only", _read_with_cat(path))
+    if not status.st_mode & stat.S_IWUSR:
+        raise Denied(str(path), why, f"{fix}; if it is a mounted secret, {_read_with_cat(path)}")
+    raise Denied(str(path), why, fix)
+
+
+def _read_with_cat(path: Path) -> str:
+    command = json.dumps(["cat", str(path)], ensure_ascii=False)
+    return f"read it with {{ command = {command} }} in the context, or <(cat {shell_word(path)}) in an option"
 
 
 def _from_descriptor(number: int) -> Secret:
@@ -259,7 +297,20 @@ def _from_descriptor(number: int) -> Secret:
 
 
 def _from_keyring(service: str, user: str) -> Secret:
-    """The password in the first encrypted keyring."""
+    password = keyring_password(service, user)
+    if password is None:
+        fix = f"keyring set {shell_word(service)} {shell_word(user)}"
+        raise UsageError("keyring", f"no password for {service} {user}", fix)
+    return password
+
+
+def keyring_password(service: str, user: str) -> Secret | None:
+    """The password in the first encrypted keyring; None if there is none.
+
+    Raises:
+        Denied: the keyring is locked, or does not encrypt passwords.
+        UsageError: the password looks like a mistake.
+    """
     import keyring
     from keyring.errors import KeyringError
 
@@ -272,22 +323,21 @@ def _from_keyring(service: str, user: str) -> Secret:
     except KeyringError as error:
         raise Denied("keyring", str(error), "unlock the keyring") from error
     if not found:
-        raise UsageError(
-            "keyring", f"no password for {service} {user}", f"keyring set {shell_word(service)} {shell_word(user)}"
-        )
-    return Secret(found[0])
+        return None
+    return _checked(found[0], f"keyring {service}/{user}", EXACT_COMMAND)
 
 
 def _is_encrypted(backend: object) -> bool:
     return type(backend).__module__.removeprefix("keyring.backends.").split(".")[0] in _ENCRYPTED
 
 
-def _from_command(words: tuple[str, ...], seconds: float) -> Secret:
+def _from_command(source: Source, seconds: float) -> Secret:
     """The first line that the command prints; its errors are not shown, because they can contain the secret."""
     import subprocess
 
     from hsmctl.base.child_process import run_limited
 
+    words = source.where
     try:
         run = run_limited(words, seconds)
     except subprocess.TimeoutExpired:
@@ -296,37 +346,35 @@ def _from_command(words: tuple[str, ...], seconds: float) -> Secret:
         raise UsageError(words[0], error.strerror or str(error), "correct the command in the context") from error
     if run.returncode:
         raise Denied(words[0], f"failed with exit code {run.returncode}", "run the command yourself to see why")
-    return _secret(decoded(run.stdout, words[0]).partition("\n")[0], words[0])
+    line = decoded(run.stdout, words[0]).partition("\n")[0]
+    if source.exact:
+        return _secret(line, words[0])
+    what = f"the output of {words[0]}"
+    # `cat FILE` is the documented way to use a file's characters as they are.
+    if words[0] == "cat" and not looks_like_json(line):
+        return _secret(line, what)
+    return _checked(line, what, "if it is correct as it is, add exact = true beside command")
 
 
 def _from_text(raw: bytes, what: str) -> Secret:
-    """The secret in a text file: one line, without a byte-order mark and line ends.
+    """The secret in a text file: one line, without a byte-order mark and line ends."""
+    command = json.dumps(["cat", what], ensure_ascii=False)
+    exact = f"if the secret is correct as it is: {{ command = {command}, exact = true }}"
+    return _checked(decoded(raw, what).rstrip("\n"), what, exact)
+
+
+def _checked(value: str, what: str, if_correct: str) -> Secret:
+    """The secret that is stored alone; `if_correct` says how to use an unusual one.
 
     Raises:
         UsageError: it looks like a mistake; a wrong PIN would cost the user one of a few attempts.
     """
-    value = decoded(raw, what).rstrip("\n")
-    mistake = _mistake(value)
-    if mistake:
-        exact = f'{{ command = ["cat", "{what}"] }}'
-        raise UsageError(
-            what, f"{mistake}, so it was not used", f"correct it; if the secret is correct as it is: {exact}"
-        )
+    if looks_like_json(value):
+        fix = f"store the secret alone, or use a command that prints it, such as jq -r .password; {if_correct}"
+        raise UsageError(what, "it looks like JSON, so it was not used", fix)
+    if flaw := stray_characters(value):
+        raise UsageError(what, f"{flaw}, so it was not used", f"correct it; {if_correct}")
     return _secret(value, what)
-
-
-def _mistake(value: str) -> str:
-    """What is unusual about a secret, which an editor or a copy probably added; or empty."""
-    if "\n" in value:
-        return f"it has {value.count(chr(10)) + 1} lines"
-    if value != value.strip():
-        return "it begins or ends with whitespace"
-    if len(value) > 2 and value[0] == value[-1] and value[0] in "\"'":
-        return "it is in quotes"
-    odd = lookalike(value)
-    if odd:
-        return f"it contains {odd}"
-    return "" if value.isprintable() else "it contains a control character"
 
 
 def _secret(value: str, what: str) -> Secret:

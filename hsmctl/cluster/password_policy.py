@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from hsmctl.base.secret import PENDING_SUFFIX, Source, SourceKind
+from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement
 from hsmctl.host.rules.user import KMS_USER
@@ -36,7 +37,8 @@ def password_statements(
     read = [*logins, *(context.passwords.values() if role in _SETTERS else ()), *named]
 
     def arns(kind: SourceKind, sources: Sequence[Source | None], suffix: str = "") -> tuple[str, ...]:
-        return tuple(sorted({_secret_arn(each, scope) + suffix for each in sources if each and each.kind is kind}))
+        of_kind = [source for source in sources if source and source.kind is kind]
+        return tuple(sorted({arn + suffix for source in of_kind for arn in _resources(source, scope)}))
 
     secret, parameter, written = SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, [*saved, *named]
     pending = arns(parameter, written, PENDING_SUFFIX)
@@ -51,13 +53,16 @@ def password_statements(
             yield Statement(sid=sid, actions=actions, resources=resources)
 
 
-def _secret_arn(source: Source, scope: PolicyScope) -> str:
-    """Secrets Manager ends the ARN of a secret with six random characters."""
-    name, start = source.where[0], f"arn:{scope.partition}:{source.kind}:{scope.region}:{scope.account}"
-    if name.startswith("arn:"):
-        return name
-    return (
-        f"{start}:parameter/{name.lstrip('/')}"
-        if source.kind is SourceKind.PARAMETER
-        else f"{start}:secret:{name}-??????"
-    )
+def _resources(source: Source, scope: PolicyScope) -> tuple[str, ...]:
+    """The ARNs that IAM compares with.
+
+    Secrets Manager ends the ARN of a secret with six random characters, and accepts one without them. A name can end
+    like that too, so an ARN is allowed in both readings.
+    """
+    name = source.aws_name
+    start = f"arn:{scope.partition}:{source.kind}:{scope.region}:{scope.account}"
+    is_arn = name.startswith("arn:")
+    if source.kind is SourceKind.PARAMETER:
+        name = without_version(name)
+        return (name,) if is_arn else (f"{start}:parameter/{name.lstrip('/')}",)
+    return (name, f"{name}-??????") if is_arn else (f"{start}:secret:{name}-??????",)

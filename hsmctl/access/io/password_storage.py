@@ -11,7 +11,7 @@ from typing import Protocol
 
 from hsmctl.base.errors import Conflict, Denied, UsageError, explained
 from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
-from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, keyring_password, read_secret
 from hsmctl.change.rules.uses import absolute
 
 
@@ -192,10 +192,7 @@ class PasswordKeyring:
 
     def read(self) -> Secret | None:
         """The stored secret, or None."""
-        try:
-            return read_secret(Source(SourceKind.KEYRING, (self._service, self._user)), _nobody)
-        except UsageError:
-            return None
+        return keyring_password(self._service, self._user)
 
 
 def _nobody() -> Secret:

@@ -76,10 +76,11 @@ class FileBreaker:
         cluster_or_token = replica.cluster_id or replica.name
         attempt = _Attempt(cluster_or_token, login.user, login.password.fingerprint(self._key))
         with self._user_lock(attempt, deadline):
-            self._check(attempt)
+            self._check(attempt, login)
             try:
                 yield
             except PinRefused:
+                login.password.was_refused = True
                 self._store_refusal(attempt, replica)
                 raise
             self._accepted[attempt] = self._clock.monotonic()
@@ -120,10 +121,11 @@ class FileBreaker:
             write_private(path, key := secrets.token_bytes(KEY_BYTES))
             return key
 
-    def _check(self, attempt: _Attempt) -> None:
+    def _check(self, attempt: _Attempt, login: Login) -> None:
         """Raise Denied if this PIN was refused before."""
         for known in self.refused():
             if _Attempt(known.cluster_or_token, known.user, known.fingerprint) == attempt:
+                login.password.was_refused = True
                 raise Denied(
                     f"user {known.user}",
                     f"this PIN was rejected at {instant(known.at)} by {known.replica}; hsmctl does not retry it, "

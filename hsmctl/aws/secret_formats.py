@@ -1,0 +1,103 @@
+"""The formats in which a secret or parameter holds a password: JSON, `user:password`, or the password alone."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from typing import Any
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.password_flaws import looks_like_json, stray_characters
+from hsmctl.base.secret import EXACT_COMMAND, Secret
+
+_PASSWORD_FIELDS = ("password", "hsm_password")
+_USER_FIELDS = ("username", "hsm_user", "user")
+"""In any case; `HSM_USER` and `HSM_PASSWORD` are what the JCE provider reads."""
+_FORMATS = 'store {"username": "…", "password": "…"}, or the password alone'
+_FIELD_NAME = re.compile(r"[A-Za-z_.-]{1,40}\d?")
+"""Other names are not shown, because a password can have been entered as the name."""
+
+
+def password_in(value: str, user: str, what: str, field: str = "") -> Secret:
+    """The password in a value; `field` chooses the field of a JSON object.
+
+    Raises:
+        UsageError: there is none, it looks like a mistake, or it is another user's. No login is spent on those.
+    """
+    text = value.removeprefix("\ufeff").rstrip("\r\n")
+    owner = user
+    password = text
+    if (members := _members(text)) is not None:
+        password = _password_of(members, what, field)
+        # A secret whose field must be chosen can hold several users' passwords.
+        if not field or field.lower() in _PASSWORD_FIELDS:
+            owner = str(members.get(_field_among(members, _USER_FIELDS), user))
+    elif looks_like_json(text):
+        raise UsageError(what, "not used, because it is not a valid JSON object", _FORMATS)
+    elif field:
+        raise UsageError(what, f"it is not a JSON object, so it has no field {field}", f"remove #{field} from its name")
+    elif user and ":" in text:
+        owner, _, password = text.partition(":")
+    if field and password.lower().startswith(f"{user.lower()}:"):
+        password = password.partition(":")[2]
+    if not password:
+        raise UsageError(what, "it holds no password", _FORMATS)
+    # The other name is not shown, because it can be the start of a password.
+    if user and owner.lower() != user.lower():
+        why = f"not used, because its username is not {user}"
+        raise UsageError(what, why, "correct the secret, or the user in the context")
+    if flaw := stray_characters(password):
+        raise UsageError(what, f"the password was not used, because {flaw}", f"correct it; {EXACT_COMMAND}")
+    return Secret(password)
+
+
+def with_password(old: str | None, user: str, password: Secret, field: str = "") -> str:
+    """The value that holds a new password in the format of the old value, which applications read."""
+    if old is None:
+        return json.dumps({"username": user, field or "password": password.reveal()})
+    members = _members(old.removeprefix("\ufeff"))
+    if members is None:
+        return _user_prefix(old) + password.reveal()
+    name = field or _field_among(members, _PASSWORD_FIELDS) or "password"
+    prefix = _user_prefix(str(members.get(name, ""))) if field else ""
+    return json.dumps({**members, name: prefix + password.reveal()})
+
+
+def _user_prefix(pin: str) -> str:
+    """The `user:` of a PKCS#11 PIN; empty for a password alone."""
+    user, colon, _ = pin.rpartition(":")
+    return user + colon
+
+
+def _password_of(members: dict[str, Any], what: str, field: str) -> str:
+    name = field or _field_among(members, _PASSWORD_FIELDS)
+    if not name or name not in members:
+        shown = ", ".join(filter(_FIELD_NAME.fullmatch, members))
+        why = f"it has no field {field or 'password'}"
+        if shown:
+            why += f", only {shown}"
+        raise UsageError(what, why, "choose the field with the password by writing its name as NAME#FIELD")
+    password = members[name]
+    if not isinstance(password, str):
+        raise UsageError(what, f"its field {name} is not a string", _FORMATS)
+    return password
+
+
+def _field_among(members: dict[str, Any], names: tuple[str, ...]) -> str:
+    """The first of these fields that the object has, as it is spelled there; empty if it has none."""
+    spellings = {name.lower(): name for name in members}
+    for name in names:
+        if name in members:
+            return name
+        if name in spellings:
+            return spellings[name]
+    return ""
+
+
+def _members(value: str) -> dict[str, Any] | None:
+    """The members of a JSON object; None for any other text."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(document := json.loads(value), dict):
+            return document
+    return None

@@ -1,0 +1,48 @@
+"""What is wrong with a stored password, wherever it is kept. A wrong one would cost the user one of a few logins."""
+
+from __future__ import annotations
+
+import re
+
+from hsmctl.base.text_file import lookalike
+
+_JSON = re.compile(r"""\s*(\{\s*|\{.*:.*|\{\s*["'].*\}\s*|\[\s*["{].*\]\s*)""", re.DOTALL)
+"""An object or list, also a damaged one or its first line. A generated password can begin with a bracket too."""
+_TEMPLATE = re.compile(r"<[\w .-]+>|\$\{.+\}|\{\{.+\}\}|%%.+%%|(.)\1+")
+_COUNTING = re.compile("0?12345678(90?)?")
+_PLACEHOLDER_PARTS = re.compile("change(me|it|this)|replace(me|this)|placeholder|tobe(changed|replaced|set)")
+_PLACEHOLDER_WORDS = re.compile(
+    "(my|your|the)?(default|dummy|example|initial|sample|temp|temporary|todo|tbd)?(password|secret|value)?(here)?"
+    "|undefined|uninitialized|notset(yet)?|setme(later)?|redacted"
+)
+
+
+def stray_characters(password: str) -> str:
+    """What an editor, a shell or a copy probably added to a password; empty if nothing."""
+    if "\n" in password.strip():
+        lines = password.strip().count("\n") + 1
+        return f"it has {lines} lines"
+    if password != password.strip():
+        return "it begins or ends with whitespace"
+    if len(password) > 2 and password[0] == password[-1] and password[0] in "\"'":
+        return "it is in quotes"
+    if character := lookalike(password):
+        return f"it contains {character}"
+    if not password.isprintable():
+        return "it contains a control character"
+    return ""
+
+
+def looks_like_json(text: str) -> bool:
+    """Whether a text is meant as a JSON document, valid or not."""
+    return _JSON.fullmatch(text) is not None
+
+
+def is_placeholder(password: str) -> bool:
+    """Whether a password only keeps the place of a real one, as `changeme` does in a template."""
+    if _TEMPLATE.fullmatch(password) or _COUNTING.fullmatch(password):
+        return True
+    letters = re.sub(r"[\W\d_]", "", password.lower())
+    if not letters:
+        return False
+    return bool(_PLACEHOLDER_PARTS.search(letters) or _PLACEHOLDER_WORDS.fullmatch(letters))
