@@ -6,7 +6,7 @@ Filters ignore case and do not depend on the kind of rows.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 GRAMMAR = (
@@ -61,6 +61,16 @@ class Filter:
             if not term.keeps(row):
                 return False
         return True
+
+    def selects(self, cells: Sequence[str], random: Collection[int]) -> bool:
+        """Whether the filter selects a row for a change.
+
+        The columns with the numbers in `random` hold values that any text can match by chance, so they are searched
+        only by a term that names them.
+        """
+        whole = searchable(cells)
+        meaningful = searchable(cell for number, cell in enumerate(cells) if number not in random)
+        return all(term.keeps(meaningful if term.column is None else whole) for term in self.terms)
 
     def __bool__(self) -> bool:
         return bool(self.terms)

@@ -1,4 +1,4 @@
-"""Rotates keys: creates a key of the same type, size and uses under a new label and id, and can disable the old key.
+"""Rotates keys: creates a key with the old one's type, size, uses and users, and can disable the old key.
 
 The id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second one.
 """
@@ -8,23 +8,29 @@ from __future__ import annotations
 import secrets
 import shlex
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait
+from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
+from hsmctl.host.rules.user import find
 from hsmctl.key.change import ChangeScope, KeyChange
+from hsmctl.key.cluster_keys import ClusterKeys
 from hsmctl.key.keys import Keys
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
 from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import KeyAction, create_step, new_identities, spec_of_inputs
 from hsmctl.key.rules.rights import restrictions_of
+from hsmctl.key.rules.rotation_checks import other_users, unmet_for_rotation
+from hsmctl.key.rules.share_checks import ShareInputs, user_check
+from hsmctl.key.share import KeyShare, only_report
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import PAIRED, SIZES, Key, KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key import PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
@@ -41,39 +47,83 @@ _KINDS = {
 }
 _OTHER_HALF = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
 _HELD = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+_NOT_CARRIED = "the old key's sharing and quorum cannot be read, so the new key has neither"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Access:
+    """With whom the new key is shared, and what the plan says about that."""
+
+    users: tuple[str, ...] = ()
+    preconditions: tuple[Precondition, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 class KeyRotate(Service):
     """Plans and runs rotations."""
 
     def plan(self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float) -> Plan:
-        """Plan to create a replacement key and check that every HSM has it; with `disable`, then disable the old key.
+        """Plan to create a replacement key, check that every HSM has it and share it; `disable` turns the old key off.
 
         Raises:
             Conflict: No key matches, hsmctl cannot create a key of its type or size, or it has no uses.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Replica, Step, Key, tuple[Key, ...]]:
+        def look(replica: Replica, token: Token) -> tuple[Replica, Mapping[str, str], Key, KeySpec, tuple[Key, ...]]:
             key = find_one(token, name, _HELD, replica.name)
             spec = replacement_spec(token, key, label)
-            step = create_step(spec, key, self.use(PlannedTokens).inputs(replica, token))
-            return replica, step, key, token.objects.find({"label": spec.label})
+            taken = token.objects.find({"label": spec.label})
+            return replica, self.use(PlannedTokens).inputs(replica, token), key, spec, taken
 
-        replica, create, old, taken = self.connection.token_opener.look(scope.replicas, seconds, look)
-        new = [Key(identity=each, key_type="") for each in new_identities(spec_of_inputs(create.inputs))]
-        steps = (create, *replication_check(new, replica, scope.cluster_id, "disable the old key" if disable else None))
+        replica, token_inputs, old, spec, taken = self.connection.token_opener.look(scope.replicas, seconds, look)
+        create = create_step(spec, old, token_inputs)
+        identities = new_identities(spec)
+        access = self._access(replica, old, seconds)
+        sharing = [_share_step(identity, user, token_inputs) for user in access.users for identity in identities]
+        needed_for = "share the new key" if sharing else None
+        if disable:
+            needed_for = "disable the old key"
+        new = [Key(identity=identity, key_type="") for identity in identities]
+        steps = (create, *replication_check(new, replica, scope.cluster_id, needed_for), *sharing)
         why = f"{replica.name} has {taken[0].algorithm} {taken[0].identity}" if taken else ""
         free = Precondition(what=f"the label {label} is free", holds=not taken, why=why, fix="choose another --label")
+        must = (free, *access.preconditions)
         if disable:
             rest = self.use(KeyChange).plan_disable(
                 scope, lambda keys: [each for each in keys if each == old], seconds=seconds
             )
-            plan = replace(rest, steps=(*steps, *rest.steps), preconditions=(free, *rest.preconditions))
+            plan = replace(rest, steps=(*steps, *rest.steps), preconditions=(*must, *rest.preconditions))
         else:
             named = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
             said = f"the old key is not changed. When all programs use {label}: hsmctl key disable {named}"
-            plan = self.use(KeyChange).make_plan("", scope, replica, steps, (free,), (said,))
-        return replace(plan, title=f"rotate {old.identity} to {label}")
+            plan = self.use(KeyChange).make_plan("", scope, replica, steps, must, (said,))
+        return replace(plan, title=f"rotate {old.identity} to {label}", warnings=(*access.warnings, *plan.warnings))
+
+    def _access(self, replica: Replica, old: Key, seconds: float) -> _Access:
+        """Ask cloudhsm-cli who uses the old key and whether it has a quorum; PKCS#11 shows neither."""
+        if not replica.cluster_id:
+            return _Access(warnings=(f"{_NOT_CARRIED}: {SET_TOKEN_CLUSTER}",) if "cloudhsm" in replica.address else ())
+        if not self.connection.host_names(replica.cluster_id):
+            return _Access(warnings=(f"{_NOT_CARRIED}: {ADD_CLIENT}",))
+        try:
+            with self.use(ClusterKeys).session(replica, seconds) as (console, session):
+                report = only_report(session, old)
+                hsm_users = console.users()
+                connected = len(console.hsms())
+        except HsmctlError as error:
+            what = f"the new key gets the sharing and quorum of {old.identity}"
+            unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
+            return _Access(preconditions=(unread,))
+        owner = self.connection.login(replica).user.lower()
+        users = other_users(report, owner)
+        must = list(unmet_for_rotation(report))
+        if users:
+            must.append(self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected))
+            must += (user_check(find(hsm_users, user), owner, shared=True) for user in users)
+        warnings = []
+        if report.owners and owner not in report.owners:
+            warnings.append(f"{old.identity} belongs to {', '.join(report.owners)}; the new key will belong to {owner}")
+        return _Access(users=tuple(users), preconditions=tuple(must), warnings=tuple(warnings))
 
     @property
     def runners(self) -> Mapping[str, Runner]:
@@ -99,6 +149,14 @@ class KeyRotate(Service):
                 return None
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
+
+
+def _share_step(identity: Identity, user: str, token_inputs: Mapping[str, str]) -> Step:
+    return Step(
+        action=KeyAction.SHARE_KEY,
+        says=f"share {identity.object_class} {identity} with {user}",
+        inputs={**token_inputs, **ShareInputs.for_new_key(identity, user).stored()},
+    )
 
 
 def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:

@@ -58,12 +58,12 @@ class KeyShare(Service):
         halves = [each for key, public, _ in group_pairs(keys) if key in named for each in public if each not in named]
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users, connected = console.users(), len(console.hsms())
-            reports = [_only_report(session, key) for key in chosen]
+            reports = [only_report(session, key) for key in chosen]
             reports += [
                 each[0] for key in halves if len(each := _reports(session, key)) == 1 and owner in each[0].owners
             ]
         must = (
-            self._reaches_all(scope.cluster_id, console.host, connected),
+            self.reaches_all(scope.cluster_id, console.host, connected),
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
             *(check for key in reports for check in key_checks(key, owner, wanted, users)),
         )
@@ -78,7 +78,7 @@ class KeyShare(Service):
         runner = Runner(run=self._run, look=self._look, uses=_uses)
         return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
 
-    def _reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
+    def reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
         """The client changes each HSM itself, and nothing repairs one that it has missed."""
         active = len(self.account.cluster(cluster_id).active_hsms)
         return Precondition(
@@ -99,7 +99,7 @@ class KeyShare(Service):
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
-            key = _by_reference(session, inputs.reference)
+            key = _key_of(session, inputs)
             if is_as_wanted(key, inputs.with_user, shared=shared):
                 return {}
             request = ApprovalRequest(
@@ -121,7 +121,7 @@ class KeyShare(Service):
         inputs = ShareInputs.of(step.inputs)
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
         with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
-            key = _by_reference(session, inputs.reference)
+            key = _key_of(session, inputs)
         return {} if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY) else None
 
 
@@ -142,11 +142,22 @@ def _reports(session: CliSession, key: Key) -> Sequence[ReportedKey]:
     return matching(key, {key.identity: reported_keys(session, key.identity)}) if is_key else ()
 
 
-def _only_report(session: CliSession, key: Key) -> ReportedKey:
+def only_report(session: CliSession, key: Key) -> ReportedKey:
+    """What cloudhsm-cli reports about a key.
+
+    Raises:
+        Conflict: It does not list the key exactly once.
+    """
     if len(found := _reports(session, key)) != 1:
         why = f"cloudhsm-cli lists {len(found)} keys with its class, id and label"
         raise Conflict(f"cannot find {key.identity.object_class} {key.identity}", why, "hsmctl key list -o wide")
     return found[0]
+
+
+def _key_of(session: CliSession, inputs: ShareInputs) -> ReportedKey:
+    if identity := inputs.new_identity:
+        return only_report(session, Key(identity=identity, key_type=""))
+    return _by_reference(session, inputs.reference)
 
 
 def _by_reference(session: CliSession, reference: str) -> ReportedKey:

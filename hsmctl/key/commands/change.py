@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import click
@@ -11,7 +12,7 @@ import click
 from hsmctl.aws.cluster import called, is_id
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
-from hsmctl.base.row_filter import Filter, searchable
+from hsmctl.base.row_filter import Filter
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
@@ -24,7 +25,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
-from hsmctl.key.commands.key_table import COLUMNS, filter_cells, key_row
+from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.replicate import LEFT_OUT, KeyReplication, Replication
@@ -38,7 +39,7 @@ from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_ha
 from hsmctl.token.rules.key_purpose import parse_attributes
 from hsmctl.token.token_opener import no_hsm_error
 
-_FILTER = "All keys that match these terms; they are shown first."
+_FILTER = "All keys that match these terms; they are shown first. Only id:HEX matches an id."
 _LOOKUP_SECONDS = 60.0
 _pair_option = click.option("--pair", is_flag=True, help="Include the other half of each key pair.")
 
@@ -266,6 +267,8 @@ def rotate_key(
 ) -> int:
     """Create a new key to replace an old one. It has the same type, size and uses, and is checked on every HSM.
 
+    On a cluster it is shared with the users of the old key; a key that has a quorum is refused.
+
     The old key is kept for data that it still has to decrypt. If you disable it, `key enable` restores its uses.
     """
     name = choice.key_name(key)
@@ -362,7 +365,23 @@ def _choose_keys(
     wanted = Filter.parse(terms, COLUMNS)
     if not wanted:
         raise UsageError(f"--filter {terms}", "it has no search terms", "--filter 'tmp-* class:secret'")
-    return (lambda keys: [each for each in keys if wanted.keeps(searchable(filter_cells(key_row(each))))]), []
+    return partial(_filtered, wanted, terms), []
+
+
+def _filtered(wanted: Filter, terms: str, keys: Sequence[Key]) -> list[Key]:
+    """The keys that the filter of a change selects.
+
+    Raises:
+        UsageError: A term is meant to leave a key out by its id, but does not say `id:`.
+    """
+    selected = [key for key in keys if wanted.selects(filter_cells(key_row(key)), RANDOM_COLUMNS)]
+    words = terms.lower().split()
+    for key in selected:
+        key_id = key.identity.key_id.hex()
+        if key_id and f"!{key_id}" in words:
+            why = f"it would not leave out {key.identity}: a change matches ids only with id:"
+            raise UsageError(f"--filter !{key_id}", why, f"write !id:{key_id}")
+    return selected
 
 
 def _with_halves(pick: ChooseKeys) -> ChooseKeys:

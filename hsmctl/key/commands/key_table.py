@@ -113,6 +113,8 @@ def filter_cells(shown: KeyRow) -> tuple[str, ...]:
 
 COLUMNS = ("label", "type", "class", "id", "fingerprint", "attributes")
 """Column names in a filter."""
+RANDOM_COLUMNS = (COLUMNS.index("id"), COLUMNS.index("fingerprint"))
+"""The filter of a change searches these only if it names them."""
 
 
 def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None) -> list[str]:

@@ -12,16 +12,33 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role
+from hsmctl.token.rules.key import Identity, ObjectClass
 
 
 @dataclass(frozen=True, kw_only=True)
 class ShareInputs(Inputs):
     """The inputs of a step that shares or unshares a key, beside its token."""
 
-    reference: str
+    reference: str = ""
+    """Empty for a key that an earlier step creates; `new_key` then names it."""
+    new_key: str | None = None
+    """As class:id:label, with id and label in hex."""
     with_user: str
     bundle: str = ""
     """The bundle file for approvals, if they are needed."""
+
+    @classmethod
+    def for_new_key(cls, identity: Identity, user: str) -> ShareInputs:
+        """The inputs for a key that has no key-reference yet."""
+        return cls(new_key=f"{identity.object_class}:{identity.key_id.hex()}:{identity.label.hex()}", with_user=user)
+
+    @property
+    def new_identity(self) -> Identity | None:
+        """The key that `new_key` names."""
+        if self.new_key is None:
+            return None
+        object_class, key_id, label = self.new_key.split(":")
+        return Identity(ObjectClass(object_class), bytes.fromhex(key_id), bytes.fromhex(label))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,0 +1,56 @@
+"""Who must be able to use the key that replaces a cluster's key, and when it cannot be protected as the old one is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.base.text_format import printable
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.host.rules.quorum import approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+
+
+def other_users(old: ReportedKey, new_owner: str) -> list[str]:
+    """The users of a key beside the one who rotates it; that can be a user it is only shared with."""
+    return sorted({*old.owners, *old.shared} - {new_owner})
+
+
+def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
+    """What keeps a new key from getting the quorum and the users of this one."""
+    name = printable(old.label) or old.reference
+    if old.manage_quorum is None:
+        yield Precondition(
+            what=f"{name} has no quorum",
+            holds=False,
+            unknown=True,
+            why="the HSMs disagree about its quorum values",
+            fix="hsmctl sync check --via login",
+        )
+    elif approvals(old.manage_quorum) or approvals(old.use_quorum or 0):
+        yield _quorum_lost(old, name)
+    if uneven := sorted(user for user, coverage in old.shared.items() if coverage != FULL):
+        yield Precondition(
+            what=f"every HSM shares {name} with the same users",
+            problem=f"it is unclear who should get the key that replaces {name}",
+            holds=False,
+            why=f"only some HSMs share it with {', '.join(uneven)}",
+            fix="hsmctl sync check --via login",
+        )
+
+
+def _quorum_lost(old: ReportedKey, name: str) -> Precondition:
+    """Quorum values are set when a key is generated, and only by cloudhsm-cli (key-quorum-auth-chsm-cli)."""
+    is_secret = old.object_class == "secret-key"
+    command = "generate-symmetric" if is_secret else "generate-asymmetric-pair"
+    kind = "key" if is_secret else "private-key"
+    options = f"--manage-{kind}-quorum-value {old.manage_quorum} --use-{kind}-quorum-value {old.use_quorum or 0}"
+    if old.shared:
+        options += f" --share-crypto-users {' '.join(sorted(old.shared))}"
+    return Precondition(
+        what=f"{name} has no quorum",
+        problem=f"{name} has a quorum, which the new key would lack",
+        holds=False,
+        why=f"use {old.use_quorum or 0}, manage {old.manage_quorum}; PKCS#11 cannot create a key with a quorum",
+        fix=f"create the new key on a client host with cloudhsm-cli key {command}, and add {options}",
+    )
