@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol
 
+from hsmctl.base.errors import HsmctlError
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold:
@@ -18,6 +20,18 @@ class Hold:
     set_at: datetime
     set_by: str
     """The local user."""
+
+
+class HoldsUnread(HsmctlError):
+    """A team's holds could not be read, so there may be more than this machine knows; exits as its cause does."""
+
+    def __init__(self, cause: HsmctlError, known: tuple[Hold, ...] = (), *, offline: bool = False) -> None:
+        super().__init__(cause.what, cause.why, cause.hint)
+        self.exit_code = cause.exit_code
+        self.known = known
+        """The holds as this machine last read them."""
+        self.offline = offline
+        """Whether the operator has allowed changes without the bucket."""
 
 
 class Journal(Protocol):
@@ -72,6 +86,7 @@ class Holds(Protocol):
 
         Raises:
             Conflict: a hold cannot be read; removals must then be refused.
+            HoldsUnread: the team's holds cannot be read.
         """
         ...
 
@@ -80,6 +95,7 @@ class Holds(Protocol):
 
         Raises:
             Conflict: the hold cannot be read; removals must then be refused.
+            HoldsUnread: the team's holds cannot be read.
         """
         ...
 

@@ -12,8 +12,8 @@ from typing import TypeVar
 
 from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.key_store import KeyStore
-from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.base.evidence import Ok
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Reader, Runner
@@ -21,6 +21,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.iam_policy import REQUEST_TAG
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
@@ -230,7 +231,12 @@ class KmsKeys(Service):
 
     def _not_on_hold(self, cluster_id: str) -> Precondition:
         inputs = HoldInputs(cluster_id=cluster_id).stored()
-        return replace(no_hold(cluster_id, Ok(self.connection.holds.of(cluster_id))), inputs=inputs)
+        hold: Outcome[Hold | None]
+        try:
+            hold = Ok(self.connection.holds.of(cluster_id))
+        except HsmctlError as error:
+            hold = Failed(error)
+        return replace(no_hold(cluster_id, hold), inputs=inputs)
 
     def _create(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield from ()

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from hsmctl.change.storage import Hold, Holds
+from hsmctl.base.errors import HsmctlError
+from hsmctl.change.storage import Hold, Holds, HoldsUnread
+from hsmctl.state.bucket_access import BucketFailed
 from hsmctl.state.io.hold_files import hold_text, parse_hold
 from hsmctl.state.shared_journal import SharedJournal
 
@@ -20,22 +22,33 @@ class SharedHolds:
     local: Holds
 
     def all(self) -> tuple[Hold, ...]:
-        """All holds, sorted by cluster; as last read if the bucket fails."""
-        documents = self.journal.documents()
-        shared = filter(
-            None, (_shared(documents, name[len(_HOLDS) :]) for name in documents if name.startswith(_HOLDS))
-        )
-        found = {hold.cluster_id: hold for hold in (*self._not_joined(documents), *shared)}
-        return tuple(found[name] for name in sorted(found))
+        """All holds, sorted by cluster.
+
+        Raises:
+            HoldsUnread: the bucket fails, or the journal is damaged.
+        """
+        try:
+            self.journal.read()
+        except HsmctlError as error:
+            raise HoldsUnread(error, self._last_read()) from error
+        return self._last_read()
 
     def of(self, cluster_id: str) -> Hold | None:
         """The hold on this cluster, or None.
 
         Raises:
             HsmctlError: the bucket fails, or the journal is damaged; removals must then be refused.
+            HoldsUnread: this machine works offline and knows of no hold.
         """
-        documents, own = self.journal.current_documents(), self.local.of(cluster_id)
-        return _shared(documents, cluster_id) or (own if own and _receipt(own) not in documents else None)
+        try:
+            self.journal.log.pull()
+        except BucketFailed as error:
+            if not self.journal.bucket.offline_until():
+                raise
+            if hold := self._last_read_of(cluster_id):
+                return hold
+            raise HoldsUnread(error, offline=True) from error
+        return self._last_read_of(cluster_id)
 
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
@@ -56,6 +69,20 @@ class SharedHolds:
                 hold = replace(there, reason=f"{there.reason}; {own.set_by}: {own.reason}") if there else own
                 added |= {_HOLDS + own.cluster_id: hold_text(hold), _receipt(own): ""}
         return added
+
+    def _last_read(self) -> tuple[Hold, ...]:
+        documents = self.journal.log.documents()
+        clusters = (name.removeprefix(_HOLDS) for name in documents if name.startswith(_HOLDS))
+        shared = filter(None, (_shared(documents, cluster_id) for cluster_id in clusters))
+        by_cluster = {hold.cluster_id: hold for hold in (*self._not_joined(documents), *shared)}
+        return tuple(by_cluster[cluster_id] for cluster_id in sorted(by_cluster))
+
+    def _last_read_of(self, cluster_id: str) -> Hold | None:
+        documents = self.journal.log.documents()
+        own = self.local.of(cluster_id)
+        if shared := _shared(documents, cluster_id):
+            return shared
+        return own if own and _receipt(own) not in documents else None
 
     def _not_joined(self, documents: Mapping[str, str]) -> list[Hold]:
         return [hold for hold in self.local.all() if _receipt(hold) not in documents]

@@ -87,9 +87,13 @@ class SharedJournal:
     def refresh(self) -> None:
         """Synchronize as far as possible; what fails is a warning."""
         with self.bucket.optional(OUT_OF_DATE):
-            self.log.pull()
-            with self.bucket.optional(NOT_SENT):
-                self._push()
+            self.read()
+
+    def read(self) -> None:
+        """Read what the other machines wrote; what cannot be sent to them is only a warning."""
+        self.log.pull()
+        with self.bucket.optional(NOT_SENT):
+            self._push()
 
     def accept(self, problems: tuple[str, ...], reason: str) -> None:
         """Go on with the entries that the bucket has; holds that only this machine still knows are kept."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from getpass import getuser
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.change.storage import Hold
+from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.connection import Service
 
 
@@ -17,8 +17,18 @@ class ClusterHolds(Service):
 
         Raises:
             Conflict: a hold cannot be read.
+            HoldsUnread: the team's holds cannot be read.
         """
         return self.connection.holds.all()
+
+    def needs_hold(self, cluster_id: str) -> bool:
+        """Whether a hold has to be set to protect the cluster; offline, also if a colleague may have set one."""
+        try:
+            return self.connection.holds.of(cluster_id) is None
+        except HoldsUnread as error:
+            if not error.offline:
+                raise
+            return True
 
     def put(self, cluster_id: str, reason: str) -> Hold:
         """Put a cluster on hold.
@@ -28,7 +38,7 @@ class ClusterHolds(Service):
             Conflict: the cluster is already on hold; the new reason would replace the old one.
         """
         check_reason(reason)
-        if known := self.connection.holds.of(cluster_id):
+        if not self.needs_hold(cluster_id) and (known := self.connection.holds.of(cluster_id)):
             raise Conflict(
                 f"{cluster_id} is already on hold", f"by {known.set_by}: {known.reason}", "hsmctl sync hold list"
             )

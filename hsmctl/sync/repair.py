@@ -161,7 +161,7 @@ class KeyRepair(Service):
         return {"hold": _HOLD_REASON} if self._on_hold(_ClusterInputs.of(step.inputs).cluster_id) else None
 
     def _on_hold(self, cluster_id: str) -> bool:
-        return any(each.cluster_id == cluster_id for each in self.use(ClusterHolds).all())
+        return not self.use(ClusterHolds).needs_hold(cluster_id)
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _AttributeInputs.of(step.inputs)

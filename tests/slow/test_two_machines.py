@@ -109,8 +109,9 @@ def test_s3_fails_after_an_hsm_is_created_and_before_that_is_recorded(cluster: s
     before = changes()
     outage = partial(before_write, 5, lambda: shell("hsmctl lab fault inject s3-down"))
     hsmctl(ADD, [3], prepare=machine("alice", outage))
-    for line in ("hsm list", "sync check", "operation list", "sync hold list"):
+    for line in ("hsm list", "sync check", "operation list"):
         hsmctl(line, prepare=BOB)
+    hsmctl("sync hold list", [3], prepare=BOB)
     assert data("status", "clusters", ANY, prepare=BOB)
     generate = "key generate AES --size 256 --label urgent"
     hsmctl(generate, [3], "team offline", prepare=BOB)

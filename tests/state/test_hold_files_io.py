@@ -21,3 +21,12 @@ def test_a_folder_that_cannot_be_read_is_an_error(tmp_path: Path) -> None:
         FileHolds(tmp_path / "holds").all()
     with pytest.raises(Conflict, match="cannot be read"):
         FileHolds(tmp_path / "holds").of("cluster-a")
+
+
+def test_a_link_to_a_missing_folder_is_not_an_empty_one(tmp_path: Path) -> None:
+    (tmp_path / "holds").symlink_to(tmp_path / "unmounted")
+    holds = FileHolds(tmp_path / "holds")
+    with pytest.raises(Conflict, match="unmounted"):
+        holds.all()
+    with pytest.raises(Conflict, match="unmounted"):
+        holds.of("cluster-a")

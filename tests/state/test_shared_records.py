@@ -32,10 +32,34 @@ def test_without_the_bucket_reading_goes_on_and_a_hold_is_unknown(team, machine,
     team.bucket.down = True
     listed = run("a", "sync", "hold", "list")
     assert ("sole copy" in listed.out, listed.err.count("may be out of date")) == (True, 1)
+    assert listed.code == ExitCode.PARTIAL
     assert [run("a", *line.split()).code for line in ("sync check", "sync history", "operation list")] == [0, 0, 0]
     assert run("a", "team", "status").code == ExitCode.UNKNOWN
     with pytest.raises(HsmctlError, match="no answer"):
         machine("b").holds.of(CLUSTER)
+
+
+@pytest.mark.parametrize("offline", [False, True])
+def test_a_colleagues_hold_that_was_never_read_is_not_reported_as_none(team, run, offline):
+    run("a", *HOLD, "sole copy")
+    team.bucket.down = True
+    if offline:
+        assert run("b", "team", "offline", "--reason", "outage").code == 0
+    listed = run("b", "sync", "hold", "list")
+    assert (listed.code, listed.out) == (ExitCode.UNKNOWN, "")
+    findings = run("b", "status", "-o", "json", "--query", "clusters[0].findings[?topic=='hold'].severity")
+    assert "unknown" in findings.out
+    planned = run("b", "hsm", "remove", HSMS[0], "--dry-run")
+    assert planned.code == (ExitCode.OK if offline else ExitCode.CONFLICT)
+    assert "no hold is recorded" not in planned.out
+
+
+def test_offline_a_hold_can_be_set_and_applies(team, run):
+    team.bucket.down = True
+    run("a", "team", "offline", "--reason", "outage")
+    assert run("a", *HOLD, "sole copy").code == 0
+    planned = run("a", "hsm", "remove", HSMS[0], "--dry-run")
+    assert (planned.code, "sole copy" in planned.out) == (ExitCode.CONFLICT, True)
 
 
 def test_checks_are_seen_by_all_and_once(team, machine, run):

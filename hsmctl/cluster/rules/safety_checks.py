@@ -19,7 +19,7 @@ from hsmctl.base.settings_hints import SET_CUSTOMER_CA
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.storage import Hold
+from hsmctl.change.storage import Hold, HoldsUnread
 
 MOST_FRESH = timedelta(hours=26)
 """Maximum age of the newest backup: AWS takes one at least every 24 hours (user guide, backups)."""
@@ -89,7 +89,8 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
         fix=f"hsmctl sync hold release {cluster_id} --reason TEXT",
     )
     if isinstance(hold, Failed):
-        return unreadable(base, hold)
+        offline = isinstance(hold.error, HoldsUnread) and hold.error.offline
+        return replace(unreadable(base, hold), fix=hold.error.hint, waived="team offline" if offline else "")
     if (held := hold.value) is None:
         return replace(base, holds=True, why="no hold is recorded")
     return replace(base, why=f"set by {held.set_by} on {held.set_at:%Y-%m-%d %H:%M} UTC ({held.reason})")

@@ -32,6 +32,7 @@ class FileHolds:
         try:
             paths = sorted(path for path in self._folder.iterdir() if path.suffix == ".json")
         except FileNotFoundError:
+            _refuse_broken_link(self._folder)
             return ()
         except OSError as error:
             what = f"the holds in {self._folder} cannot be read"
@@ -100,6 +101,15 @@ def _read(path: Path) -> Hold | None:
     try:
         return parse_hold(path.read_bytes(), str(path))
     except FileNotFoundError:
+        _refuse_broken_link(path)
         return None
     except OSError as error:
         raise Conflict(f"the hold in {path} cannot be read", str(error.strerror), "hsmctl doctor") from error
+
+
+def _refuse_broken_link(path: Path) -> None:
+    """A link to a volume that is not mounted looks like a missing file, but holds may be behind it."""
+    for link in (path, *path.parents):
+        if link.is_symlink() and not link.exists():
+            why = f"{link} is a link to {link.readlink()}, which does not exist"
+            raise Conflict(f"the holds in {path} cannot be read", why, "restore its target, or delete the link")

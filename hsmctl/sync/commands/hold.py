@@ -7,9 +7,10 @@ from datetime import datetime
 
 import click
 
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
-from hsmctl.change.storage import Hold
+from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column
@@ -46,7 +47,14 @@ def put(session: Session, cluster: str, reason: str) -> int:
 @verb("list", "hsmctl sync hold list", "hsmctl sync hold list -o json")
 def list_holds(session: Session) -> int:
     """List the clusters that are on hold."""
-    return session.show_local(LIST, tuple(map(_row, session.stored.use(ClusterHolds).all())))
+    try:
+        holds = session.stored.use(ClusterHolds).all()
+    except HoldsUnread as error:
+        if not error.known:
+            raise
+        warning = f"this machine's copy of the holds may be out of date ({error})"
+        return session.show_local(LIST, tuple(map(_row, error.known)), warnings=(warning,), code=ExitCode.PARTIAL)
+    return session.show_local(LIST, tuple(map(_row, holds)))
 
 
 @verb("release", "hsmctl sync hold release cluster-a2b3c4d5e6f --reason 'all keys are everywhere again'")
