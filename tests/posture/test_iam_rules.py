@@ -19,7 +19,7 @@ from hsmctl.cluster.rules.iam_policy import PolicyRole
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_conditions import met
-from hsmctl.posture.rules.identity import statements_of
+from hsmctl.posture.rules.identity import Condition, statements_of
 from hsmctl.posture.rules.judge import judge_account
 
 OWN, OTHER = "111122223333", "444455556666"
@@ -202,6 +202,11 @@ SAFE = {
     "chain from a role with MFA": [MFA_ADMIN, role({"AWS": f"{IAM}role/ops"}, allow(), name="second")],
     "only for Identity Center": [SSO_ADMIN, role(ACCOUNT, allow(), when=ONLY_SSO)],
     "trusts a user who needs MFA": [user(deny("*", NO_MFA)), role({"AWS": f"{IAM}user/ann"}, allow())],
+    "trusts a user whose boundary denies it": [
+        user(**BOUNDED),
+        managed(allow("s3:*"), deny("sts:AssumeRole")),
+        role({"AWS": f"{IAM}user/ann"}, allow()),
+    ],
     "own credentials": [user(allow("iam:*AccessKey*", on="arn:aws:iam::*:user/${aws:username}")), MFA_ADMIN],
     "passes a harmless role": [user(allow(["iam:PassRole", "ec2:RunInstances"])), role(INSTANCES, allow("s3:*"))],
 }
@@ -233,6 +238,11 @@ UNSAFE = {
     "rewrites the trust policy": [user(allow("iam:UpdateAssumeRolePolicy")), MFA_ADMIN],
     "assumes a role": [user(allow("sts:AssumeRole", on=f"{IAM}role/ops")), role(ACCOUNT, allow())],
     "is trusted by name": [user(), role({"AWS": f"{IAM}user/ann"}, allow())],
+    "is trusted by name, and its boundary is silent": [
+        user(**BOUNDED),
+        managed(allow("s3:*")),
+        role({"AWS": f"{IAM}user/ann"}, allow()),
+    ],
     "chain": [user(allow("sts:*")), role(ACCOUNT, name="first"), role({"AWS": f"{IAM}role/first"}, allow())],
     "passes a role": [user(allow(["iam:PassRole", "ec2:RunInstances"])), role(INSTANCES, allow())],
 }
@@ -265,6 +275,25 @@ def test_who_is_not_stopped_is_named(name) -> None:
     assert ("user/ann", "broken") in [
         (each.about, each.outcome) for each in judged("IA-04", *UNSAFE[name]).observations
     ]
+
+
+@pytest.mark.parametrize("operator", ["ArnLike", "ArnEquals"])
+@pytest.mark.parametrize(
+    ("pattern", "matches"),
+    [
+        ("*", True),
+        ("arn:*:iam::*:user/*", True),
+        ("arn:aws:iam::*:*", True),
+        ("arn:aws:*:user/ann", False),
+        ("arn:aws:iam::*user/ann", False),
+        (f"arn:aws:iam::{OWN}", False),
+        ("arn:aws:sts::*", False),
+        ("arn:aws:iam::*", None),
+    ],
+)
+def test_arns_are_compared_part_by_part(operator, pattern, matches) -> None:
+    condition = Condition(operator, "aws:PrincipalArn", (pattern,))
+    assert met(condition, {"aws:principalarn": f"{IAM}user/ann"}, wanted=True) is matches
 
 
 @pytest.mark.parametrize("name", UNCLEAR)

@@ -34,6 +34,7 @@ _ORDERS = {
     "GreaterThan": operator.gt,
     "GreaterThanEquals": operator.ge,
 }
+_ARN_PARTS = 6
 _FOREIGN = ("45.67.89.10", "2a0f:4567::10")
 """Stand for the addresses of strangers."""
 _WIDE = {4: 8, 6: 16}
@@ -45,6 +46,23 @@ def like(text: str, pattern: str) -> bool:
     if "*" not in pattern and "?" not in pattern:
         return text == pattern
     return pattern == "*" or fnmatchcase(text, pattern.replace("[", "[[]"))
+
+
+def _arn_like(arn: str, pattern: str) -> bool:
+    """Whether each of the six parts of an ARN matches that of the pattern.
+
+    Raises:
+        ValueError: the pattern leaves out parts after a wildcard; AWS does not document what that matches.
+    """
+    if pattern == "*":
+        return True
+    parts = arn.split(":", _ARN_PARTS - 1)
+    wanted_parts = pattern.split(":", _ARN_PARTS - 1)
+    if not all(map(like, parts, wanted_parts)):
+        return False
+    if len(wanted_parts) < len(parts) and pattern.endswith("*"):
+        raise ValueError(pattern)
+    return len(wanted_parts) == len(parts)
 
 
 def _time(text: str) -> datetime:
@@ -62,8 +80,8 @@ _TESTS: Mapping[str, Callable[[str, str], bool]] = {
     "StringEquals": operator.eq,
     "StringEqualsIgnoreCase": _ordered(str.lower, operator.eq),
     "StringLike": like,
-    "ArnEquals": like,
-    "ArnLike": like,
+    "ArnEquals": _arn_like,
+    "ArnLike": _arn_like,
     "Bool": _ordered(str.lower, operator.eq),
     "IpAddress": lambda value, wanted: ip_address(value) in ip_network(wanted, strict=False),
     **{f"Numeric{name}": _ordered(float, order) for name, order in _ORDERS.items()},

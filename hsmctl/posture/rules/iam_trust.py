@@ -106,7 +106,9 @@ class Trust:
         about = [each for each in covering(role.trust, ASSUME) if self._includes(each, caller.arn)]
         direct = [each for each in about if not each.allows or self._names(each, caller)]
         context = {**self._evaluator.context, **_SESSION, **caller_keys(caller)}
-        unless_denied = replace(caller, statements=(*caller.about("sts"), EVERYTHING), boundary=None)
+        # A boundary need not allow it either, but its Deny counts.
+        boundary = None if caller.boundary is None else (*caller.boundary, EVERYTHING)
+        unless_denied = replace(caller, statements=(*caller.about("sts"), EVERYTHING), boundary=boundary)
         return max(
             min(decide([statements], role.arn, context), self._evaluator.may(who, ASSUME, [as_resource(role)]))
             for statements, who in ((about, caller), (direct, unless_denied))
