@@ -22,7 +22,7 @@ def install_command(extra: str) -> str:
     wanted = " ".join(shlex.quote(each) for each in packages(extra))
     prefix = Path(sys.prefix)
     if (prefix / "pipx_metadata.json").exists():
-        return f"pipx inject {prefix.name} {wanted}"
+        return f"pipx inject {shlex.quote(prefix.name)} {wanted}"
     if (prefix / "uv-receipt.toml").exists():
         return f"uv pip install --python {shlex.quote(sys.executable)} {wanted}"
     return f"{shlex.quote(sys.executable)} -m pip install {wanted}"

@@ -18,7 +18,7 @@ from typing import TypeVar, assert_never
 import click
 
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
-from hsmctl.base.text_format import clipped, lasting
+from hsmctl.base.text_format import clipped, lasting, shell_word
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
@@ -133,7 +133,7 @@ def confirm(what: str, wanted: str, given: str | None, why: str = "it cannot be 
         Denied: the typed text is not `wanted`.
     """
     if given is None and not sys.stdin.isatty():
-        raise UsageError(what, f"{why}, and there is no terminal to confirm on", f"add --confirm {wanted}")
+        raise UsageError(what, f"{why}, and there is no terminal to confirm on", f"add --confirm {shell_word(wanted)}")
     if given is None:
         with LINE.hidden():
             sys.stderr.write(f"{what}: {why}. Type {wanted} to confirm: ")

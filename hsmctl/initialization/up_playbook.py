@@ -15,6 +15,7 @@ from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Conflict, ExitCode, Partial
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
 from hsmctl.change.rules.operation import StepResults
@@ -115,7 +116,9 @@ class UpSteps(Service):
         known = next((each for each in accounts.list(cluster, user.host).users if each.name == user.name), None)
         if known and (known.coverage, known.role) != (FULL, user.role):
             why = f"its role is {known.role} and its coverage {known.coverage}"
-            raise Conflict(f"user {user.name} exists", why, f"hsmctl user repair {user.name} --role {user.role}")
+            raise Conflict(
+                f"user {user.name} exists", why, f"hsmctl user repair {shell_word(user.name)} --role {user.role}"
+            )
         if known is None:
             access = AdminAccess(
                 cluster_id=cluster.cluster_id, host=user.host, admin_sink=NewAdmin.of(step.inputs).admin_sink or None

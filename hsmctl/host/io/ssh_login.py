@@ -209,7 +209,7 @@ class _Offers:
             TypeError,
             paramiko.PasswordRequiredException,
         ):  # `cryptography` raises TypeError if the key is encrypted
-            self.left_out.append(f"{file} is encrypted and not in the agent: ssh-add {file}")
+            self.left_out.append(f"{file} is encrypted and not in the agent: ssh-add {shell_word(file)}")
         except (ValueError, OSError, UnsupportedAlgorithm, UnknownKeyType, paramiko.SSHException) as error:
             self.left_out.append(f"{file} is not usable: {error}")
         return None

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, shell_word
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
 from hsmctl.integration.rules.finding import bad, ok, unknown, warn
 from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceState, main_file
@@ -76,7 +76,8 @@ def _too_open(integration: Integration, part: OwnFile, file: HostFile) -> Iterat
     foreign = file.owner not in (part.owner, "root")
     if foreign or file.mode & (0o077 if part.secret else 0o022):
         says = f"other users can {'read' if part.secret else 'change'} {part.path} ({file.owner}, {file.mode:04o})"
-        fix = f"on {integration.host}: chown {part.owner} {part.path}; chmod {part.mode:o} {part.path}"
+        path = shell_word(part.path)
+        fix = f"on {integration.host}: chown {shell_word(part.owner)} {path}; chmod {part.mode:o} {path}"
         yield bad("rights", says, fix + ("; then change the crypto user's password" if part.secret else ""))
 
 

@@ -15,6 +15,7 @@ from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64
 from hsmctl.base.text_file import lookalike
+from hsmctl.base.text_format import shell_word
 from hsmctl.key.io.key_parsing import import_private, import_public, parse_secret
 from hsmctl.key.io.public_keys import EC_CURVES, EC_NAMES, PublicKey, number_bytes
 from hsmctl.token.rules.key_data import Imported
@@ -51,7 +52,7 @@ def _chosen(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSO
     keys = document if isinstance(document, list) else document.get("keys", [document])
     chosen: list[Mapping[str, Any]] = [key for key in keys if not kid or key.get("kid") == kid]
     if len(chosen) != 1:
-        named = ", ".join(str(key["kid"]) for key in keys if "kid" in key)
+        named = ", ".join(shell_word(key["kid"]) for key in keys if "kid" in key)
         why = f"the file is a JWK set with {len(chosen)} keys" + (f" whose kid is {kid}" if kid else "")
         raise UsageError(
             "which key?", why, f"choose one with --kid: {named}" if named else "save each key in its own file"

@@ -154,7 +154,7 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
     missing = [name for name in needed if name not in clone.users]
     older = clone.cluster.hsm_type == _FIRST_TYPE != source.cluster.hsm_type
     if missing and (older or clone.user_approvals != 0):
-        create = f"hsmctl {_in_region(clone, source)}user create {missing[0]} --cluster {clone.cluster_id}"
+        create = f"hsmctl {_in_region(clone, source)}user create {shell_word(missing[0])} --cluster {clone.cluster_id}"
         yield Precondition(
             what=f"users can be replicated to {clone.cluster_id}",
             problem=f"cannot replicate users to {clone.cluster_id}",

@@ -163,7 +163,7 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
 
 
 def _client_words(client: LabClientHost) -> str:
-    where = f"ssh -F {shlex.quote(client.ssh_config)} {client.name}"
+    where = f"ssh -F {shlex.quote(client.ssh_config)} {shlex.quote(client.name)}"
     known = {"running": where, "missing": "no sshd on this machine; install it: apt-get install openssh-server"}
     return known.get(client.state, client.state)
 

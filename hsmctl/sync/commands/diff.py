@@ -296,7 +296,7 @@ def _lines(found: SyncDiff, page: Page) -> Iterator[str]:
     for side in (found.first, found.second):
         yield from (f"{Mark.UNREADABLE.glyph} could not read {line}" for line in side.unread)
         if side.torn:
-            yield f"{Mark.ATTENTION.glyph} the HSMs of {side.name} differ: hsmctl sync check {side.name}"
+            yield f"{Mark.ATTENTION.glyph} the HSMs of {side.name} differ: hsmctl sync check {shell_word(side.name)}"
     if found.keys:
         yield ""
         yield from _key_table(found, page)
