@@ -1,0 +1,198 @@
+"""Each condition of changing users and trust anchors, alone; a change that an HSM missed is never called done."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.access.approval_files import write_key
+from support.cluster.plan_world import STORE
+from support.command_run import hsmctl
+from support.host.memory_clients import MemoryConsoles, Stored
+from support.initialization import certificates
+from support.world import CLUSTER, HSMS, NOW, World
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.host.rules.mtls import MtlsEnforcement
+
+CONFIRM = ("--confirm", CLUSTER[-6:])
+ALICE = Stored("crypto-user", "her password")
+CA = certificates.root("clients", NOW)
+ELSEWHERE = replace(STORE, cluster_id="cluster-other")
+
+
+class Operator(World):
+    """A world whose commands share one state folder."""
+
+    def __init__(self, folder):
+        super().__init__()
+        self.folder = folder
+        self.cluster = self.consoles.cluster
+
+    def run(self, *words):
+        return hsmctl(self, *map(str, words), folder=self.folder)
+
+    def resume(self):
+        (operation,) = self.run("operation", "list", "-o", "name").out.split()
+        return self.run("operation", "resume", operation, *CONFIRM)
+
+    def add(self, name, user, hsms=HSMS):
+        for hsm_id in hsms:
+            self.cluster.users[hsm_id][name] = user
+
+    def copies(self, name):
+        return [self.cluster.users[hsm_id].get(name) for hsm_id in HSMS]
+
+    def change_only(self, hsms):
+        """Let changes of users reach only these HSMs, without an error."""
+        self.cluster.each = lambda change: [change(self.cluster.users[hsm_id]) for hsm_id in hsms]
+
+
+@pytest.fixture
+def world(tmp_path):
+    return Operator(tmp_path)
+
+
+@pytest.mark.parametrize("reached", [(), HSMS[:2]], ids=["no HSM", "two HSMs"])
+def test_a_creation_that_an_hsm_missed_is_partial(world, reached):
+    world.change_only(reached)
+    assert world.run("user", "create", "alice", "--role", "crypto-user").code == ExitCode.PARTIAL
+
+
+@pytest.mark.parametrize("reached", [(), HSMS[:2]], ids=["no HSM", "two HSMs"])
+def test_a_deletion_that_an_hsm_missed_is_partial(world, reached):
+    world.add("alice", ALICE)
+    world.change_only(reached)
+    assert world.run("user", "delete", "alice", *CONFIRM).code == ExitCode.PARTIAL
+
+
+@pytest.mark.parametrize("reached", [0, 2])
+def test_an_interrupted_creation_and_deletion_are_completed(world, reached):
+    for words, exists in ((("create", "alice", "--role", "crypto-user"), True), (("delete", "alice", *CONFIRM), False)):
+        world.cluster.cut_after = reached
+        assert world.run("user", *words).code == ExitCode.UNKNOWN
+        world.cluster.cut_after = None
+        assert world.resume().code == ExitCode.OK
+        assert [user is not None for user in world.copies("alice")] == [exists] * 3
+
+
+@pytest.mark.parametrize("meanwhile", [None, Stored("admin", "another password")], ids=["gone", "a new admin"])
+def test_a_deletion_that_has_happened_is_not_sent_again(world, meanwhile):
+    world.add("alice", ALICE)
+    world.cluster.cut_after = 2
+    world.run("user", "delete", "alice", *CONFIRM)
+    del world.cluster.users[HSMS[2]]["alice"]
+    if meanwhile:
+        world.add("alice", meanwhile)
+    world.resume()
+    assert (world.cluster.attempts, world.copies("alice")) == (["admin"], [meanwhile] * 3)
+
+
+@pytest.mark.parametrize("enabled", [True, False])
+def test_an_interrupted_change_of_mfa_is_completed(world, enabled):
+    world.add("alice", replace(ALICE, mfa=not enabled))
+    key = write_key(world.folder / "mfa.pem")
+    world.cluster.cut_after = 1
+    words = ("enrol", "alice", "--key", key) if enabled else ("remove", "alice")
+    assert world.run("user", "mfa", *words).code == ExitCode.UNKNOWN
+    world.cluster.cut_after = None
+    assert world.resume().code == ExitCode.OK
+    assert [user.mfa for user in world.copies("alice")] == [enabled] * 3
+
+
+def test_a_user_who_exists_is_not_created(world):
+    world.add("alice", ALICE, HSMS[:1])
+    ran = world.run("user", "create", "ALICE", "--role", "admin")
+    assert (ran.code, world.copies("alice")) == (ExitCode.CONFLICT, [ALICE, None, None])
+
+
+def test_a_repair_deletes_nobody_whose_role_is_the_same_everywhere(world):
+    world.add("alice", ALICE, HSMS[:2])
+    assert world.run("user", "repair", "alice", "--role", "admin", *CONFIRM).code == ExitCode.OK
+    assert [user.role for user in world.copies("alice")] == ["crypto-user"] * 3
+
+
+@pytest.mark.parametrize(("mfa", "failures", "disabled"), [(True, 0, False), (False, 5, False), (True, 5, True)])
+def test_a_new_password_disables_mfa_only_for_a_locked_user_who_has_it(world, mfa, failures, disabled):
+    world.add("alice", replace(ALICE, mfa=mfa, failures=failures))
+    ran = world.run("user", "change-password", "alice", "--dry-run")
+    assert (ran.code, "disable MFA" in ran.out) == (ExitCode.OK, disabled)
+
+
+@pytest.mark.parametrize(("store", "code"), [(STORE, ExitCode.CONFLICT), (ELSEWHERE, ExitCode.OK)])
+def test_only_the_key_store_of_this_cluster_protects_kmsuser(world, store, code):
+    world.add("kmsuser", ALICE)
+    world.estate.stores = (store,)
+    assert world.run("user", "delete", "kmsuser", *CONFIRM).code == code
+
+
+@pytest.mark.parametrize(
+    "addresses",
+    [("127.16.1.10", "127.16.2.10"), ("127.16.1.10", "127.16.2.10", "127.16.3.10", "127.16.9.9")],
+    ids=["one lacking", "one stale"],
+)
+def test_a_host_whose_configuration_names_other_hsms_changes_nothing(world, addresses):
+    world.add("alice", ALICE)
+    world.cluster.addresses = addresses
+    ran = world.run("user", "delete", "alice", *CONFIRM)
+    assert (ran.code, world.copies("alice")) == (ExitCode.CONFLICT, [ALICE] * 3)
+    assert "does not match the cluster's HSMs" in ran.err
+
+
+def register_anchor(world):
+    (world.folder / "ca.pem").write_text(CA.pem)
+    return world.run("mtls", "register", world.folder / "ca.pem")
+
+
+def test_one_of_two_anchors_can_be_registered_again(world):
+    world.cluster.anchors = {"0x01": ("other", set(HSMS)), "0x02": (CA.pem, set(HSMS[:2]))}
+    assert register_anchor(world).code == ExitCode.OK
+    assert world.cluster.anchors["0x02"] == (CA.pem, set(HSMS))
+
+
+class ForgetfulAnchors(dict):
+    """Trust anchors of which a new one reaches only some HSMs."""
+
+    reached = ()
+
+    def __setitem__(self, reference, anchor):
+        if self.reached:
+            super().__setitem__(reference, (anchor[0], set(self.reached)))
+
+
+@pytest.mark.parametrize("reached", [(), HSMS[:2]], ids=["no HSM", "two HSMs"])
+def test_an_anchor_that_an_hsm_missed_is_partial(world, reached):
+    world.cluster.anchors = ForgetfulAnchors({"0x01": ("other", set(HSMS))})
+    world.cluster.anchors.reached = reached
+    assert register_anchor(world).code == ExitCode.PARTIAL
+
+
+@pytest.fixture
+def prepared(world):
+    """A world in which every precondition of enforcement is met."""
+    world.cluster.anchors["0x01"] = (CA.pem, set(HSMS))
+    world.cluster.client_certificate = "/client.pem"
+    world.consoles = MemoryConsoles(world.cluster, "app1", "app2")
+    world.clients.certificates = dict.fromkeys(("app1", "app2"), CA.below("app", NOW, ca=False).pem)
+    return world
+
+
+def enforce(world):
+    return world.run("mtls", "enforce", "--allow-sources", "a test", *CONFIRM)
+
+
+def test_the_key_store_of_another_cluster_does_not_stop_enforcement(prepared):
+    prepared.estate.stores = (ELSEWHERE,)
+    assert (enforce(prepared).code, prepared.cluster.enforced) == (ExitCode.OK, MtlsEnforcement.CLUSTER)
+
+
+def test_an_anchor_that_cannot_be_read_stops_enforcement(prepared):
+    prepared.cluster.anchors["0x02"] = ("not a certificate", set(HSMS))
+    ran = enforce(prepared)
+    assert (ran.code, prepared.cluster.enforced) == (ExitCode.CONFLICT, MtlsEnforcement.NONE)
+    assert "0x02 expires unknown" in ran.err
+
+
+def test_a_certificate_that_the_hosts_have_but_do_not_present_stops_enforcement(prepared):
+    prepared.cluster.client_certificate = ""
+    assert (enforce(prepared).code, prepared.cluster.enforced) == (ExitCode.CONFLICT, MtlsEnforcement.NONE)

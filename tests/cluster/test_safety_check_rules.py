@@ -1,0 +1,173 @@
+"""Each condition of the safety checks, alone and at its limit."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.aws.memory_aws import CREATION_FAILED
+from support.cluster.plan_world import STORE
+from support.world import CLUSTER, HSMS, NOW, ZONES, hsm, three_hsms
+
+from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.cluster.rules.backup import Freshness, can_be_deleted, checked, is_ready
+from hsmctl.cluster.rules.safety_checks import (
+    Removal,
+    enough_left,
+    equal_counts,
+    existing_hsms,
+    has_keys,
+    healthy,
+    no_key_store,
+    recent_backup,
+    restorable,
+    settled,
+    zones_left,
+)
+
+ACTIVE = HsmState.ACTIVE
+DEGRADED = HsmState.DEGRADED
+BACKUP = Backup(backup_id="backup-new", state=BackupState.READY, cluster_id=CLUSTER, created=NOW)
+NOT_READY = [state for state in BackupState if state is not BackupState.READY]
+UNREADABLE = Failed(Unreachable("AWS", "no answer"))
+SPAN = timedelta(minutes=15)
+
+
+def cluster_with(*states):
+    """A cluster with one HSM for each state, each in a zone of its own."""
+    hsms = tuple(hsm(HSMS[place], ZONES[place], None, state) for place, state in enumerate(states))
+    return replace(three_hsms(), hsms=hsms)
+
+
+def removing(*hsm_ids):
+    return Removal(hsm_ids=frozenset(hsm_ids), keep={})
+
+
+@pytest.mark.parametrize(
+    "backup",
+    [*(replace(BACKUP, state=state) for state in NOT_READY), replace(BACKUP, cluster_id="cluster-other")],
+    ids=[*NOT_READY, "another cluster"],
+)
+def test_only_a_ready_backup_of_this_cluster_counts(backup):
+    assert not recent_backup(three_hsms(), Ok([backup]), NOW).holds
+    assert not restorable(three_hsms(), Ok([backup])).holds
+
+
+@pytest.mark.parametrize(
+    ("created", "recent"),
+    [(NOW - timedelta(hours=26), True), (NOW - timedelta(hours=26, seconds=1), False), (None, False)],
+)
+def test_a_recent_backup_is_at_most_26_hours_old(created, recent):
+    assert recent_backup(three_hsms(), Ok([replace(BACKUP, created=created)]), NOW).holds is recent
+
+
+def test_backups_that_cannot_be_listed_refuse():
+    for check in (recent_backup(three_hsms(), UNREADABLE, NOW), restorable(three_hsms(), UNREADABLE)):
+        assert (check.holds, check.unknown) == (False, True)
+
+
+@pytest.mark.parametrize("state", NOT_READY)
+def test_a_newer_backup_that_is_not_ready_does_not_free_the_older_one(state):
+    older = replace(BACKUP, backup_id="backup-old", created=NOW - timedelta(days=1))
+    newer = replace(BACKUP, state=state)
+    assert can_be_deleted(older, [older, BACKUP], three_hsms()).holds
+    assert not can_be_deleted(older, [older, newer], three_hsms()).holds
+    assert not is_ready(newer).holds
+
+
+def test_a_copied_backup_without_a_cluster_can_be_deleted():
+    copied = replace(BACKUP, cluster_id="")
+    assert can_be_deleted(copied, [copied], None).holds
+
+
+@pytest.mark.parametrize(("created", "freshness"), [(NOW - SPAN, Freshness.FRESH), (None, Freshness.NONE)])
+def test_a_backup_is_fresh_up_to_the_maximum_age(created, freshness):
+    assert checked(three_hsms(), [replace(BACKUP, created=created)], NOW, SPAN).freshness is freshness
+
+
+@pytest.mark.parametrize(
+    ("states", "removal", "enough"),
+    [
+        ((ACTIVE, ACTIVE, ACTIVE), removing(HSMS[0]), True),
+        ((ACTIVE, ACTIVE), removing(HSMS[0]), False),
+        ((ACTIVE, ACTIVE, DEGRADED), removing(HSMS[0]), False),
+        ((ACTIVE, DEGRADED), removing(HSMS[1]), True),
+        ((ACTIVE, ACTIVE), Removal(hsm_ids=frozenset({"hsm-replaced"}), keep={ZONES[0]: 0}), False),
+        ((ACTIVE,), replace(removing(HSMS[0]), joining={ZONES[0]: 1}), False),
+        ((ACTIVE, ACTIVE), replace(removing(HSMS[0]), joining={ZONES[0]: 1}), True),
+    ],
+    ids=["two", "one", "one and a degraded", "no active one goes", "replaced by AWS", "one joins", "second joins"],
+)
+def test_two_active_hsms_must_remain_if_an_active_one_goes(states, removal, enough):
+    assert enough_left(cluster_with(*states), removal).holds is enough
+
+
+@pytest.mark.parametrize(
+    ("states", "leaving", "allowed"),
+    [
+        ((ACTIVE, ACTIVE, ACTIVE), HSMS[:1], True),
+        ((ACTIVE, ACTIVE, DEGRADED), HSMS[:1], False),
+        ((ACTIVE, DEGRADED), HSMS[1:2], True),
+        ((ACTIVE, ACTIVE), HSMS[:2], True),
+    ],
+    ids=["two", "one", "it was one", "no HSM remains"],
+)
+def test_a_cluster_does_not_shrink_to_one_zone(states, leaving, allowed):
+    assert zones_left(cluster_with(*states), removing(*leaving)).holds is allowed
+
+
+@pytest.mark.parametrize(
+    ("removal", "store", "allowed"),
+    [
+        (removing(HSMS[0]), STORE, False),
+        (removing(HSMS[0]), replace(STORE, state="disconnected"), False),
+        (removing(HSMS[0]), replace(STORE, cluster_id="cluster-other"), True),
+        (removing(HSMS[1]), STORE, True),
+        (removing(), STORE, False),
+    ],
+    ids=["linked", "disconnected", "another cluster", "no active one goes", "the whole cluster"],
+)
+def test_a_key_store_protects_the_active_hsms_of_its_own_cluster(removal, store, allowed):
+    assert no_key_store(cluster_with(ACTIVE, DEGRADED), removal, Ok([store])).holds is allowed
+
+
+@pytest.mark.parametrize(("state", "allowed"), [(ACTIVE, True), (DEGRADED, False)])
+def test_the_state_of_an_hsm_decides_if_cloudwatch_cannot_be_read(state, allowed):
+    assert healthy(cluster_with(ACTIVE, state), removing(), UNREADABLE).holds is allowed
+
+
+def test_an_hsm_that_leaves_or_was_never_created_may_be_unhealthy():
+    cluster = cluster_with(ACTIVE, DEGRADED)
+    unhealthy = Ok(frozenset({HSMS[1]}))
+    assert healthy(cluster, removing(HSMS[1]), unhealthy).holds
+    never_created = replace(cluster.hsms[1], message=CREATION_FAILED)
+    assert healthy(replace(cluster, hsms=(cluster.hsms[0], never_created)), removing(), unhealthy).holds
+
+
+@pytest.mark.parametrize("state", [HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS])
+def test_a_cluster_with_an_hsm_in_progress_is_not_settled(state):
+    assert not settled(cluster_with(ACTIVE, state)).holds
+
+
+def test_hsms_that_are_deleted_or_being_deleted_do_not_exist():
+    cluster = cluster_with(HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
+    assert existing_hsms(cluster) == cluster.hsms[:1]
+
+
+def test_a_cluster_can_have_keys_in_every_state_after_its_activation():
+    assert {state for state in ClusterState if not has_keys(replace(three_hsms(), state=state))} == {
+        ClusterState.CREATE_IN_PROGRESS,
+        ClusterState.UNINITIALIZED,
+        ClusterState.INITIALIZE_IN_PROGRESS,
+        ClusterState.INITIALIZED,
+    }
+
+
+@pytest.mark.parametrize(("count", "equal"), [(5, True), (4, False)])
+def test_two_hsms_that_report_in_different_minutes_are_compared(count, equal):
+    samples = {HSMS[0]: [Sample(NOW, 5)], HSMS[1]: [Sample(NOW - timedelta(minutes=1), count)]}
+    assert equal_counts(HSMS[:2], Ok(samples), SPAN).holds is equal
