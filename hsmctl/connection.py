@@ -39,9 +39,10 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.plan import Plan, Precondition, Step
     from hsmctl.change.storage import Holds, Journal, Locks
     from hsmctl.change.surroundings import Surroundings
-    from hsmctl.host.io.cli_console import CliConsoles, ConsoleChooser
+    from hsmctl.host.io.cli_console import CliConsoles
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.io.client_setup import HostClients
+    from hsmctl.host.io.console_chooser import ConsoleChooser
     from hsmctl.state.io.history_file import History
     from hsmctl.state.io.initialization_files import InitializationStore
     from hsmctl.state.io.s3_bucket import Bucket
@@ -265,9 +266,9 @@ class Connection:
     @cached_property
     def console(self) -> ConsoleChooser:
         """Chooses the client host whose cloudhsm-cli is asked about a cluster."""
-        from hsmctl.host.io.cli_console import ConsoleChooser
+        from hsmctl.host.io.console_chooser import ConsoleChooser
 
-        return ConsoleChooser(consoles=self.consoles)
+        return ConsoleChooser(consoles=self.consoles, account=self.account, host_names=self.host_names)
 
     @cached_property
     def clients(self) -> HostClients:
@@ -278,7 +279,11 @@ class Connection:
 
     @cached_property
     def tokens(self) -> Tokens:
-        """Opens tokens over every transport. On AWS the client hosts are asked first whether the user is locked."""
+        """Opens tokens over every transport.
+
+        A cluster's library must be configured for that cluster. On AWS the client hosts are then asked whether the user
+        is locked.
+        """
         from hsmctl.token.io.agent_tokens import Tokens
 
         context, gate = self.context, self.breaker.gate
@@ -286,6 +291,10 @@ class Connection:
             from hsmctl.host.login_check import LockedUserCheck
 
             gate = LockedUserCheck(lambda: self.console, gate, self.clock).gate
+        if context.tokens:
+            from hsmctl.host.library_check import LibraryCheck
+
+            gate = LibraryCheck(context, lambda: self.hosts, lambda: self.account, gate, self.clock).gate
 
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)
@@ -364,17 +373,18 @@ class Connection:
 
     def stored_login(self, cluster: Cluster | str | None = None) -> Login | None:
         """The crypto user that checks keys; None if its password would have to be typed."""
-        return self.checking_login(cluster) if is_stored(self.context_of(cluster).password) else None
+        return self.checking_login(cluster) if is_stored(self._checking_entry(cluster).password) else None
 
     def replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
-        """Where the keys of a cluster can be asked: its HSMs in the lab, the context's tokens elsewhere.
+        """Where the keys of a cluster can be asked: its HSMs in the lab, elsewhere the tokens of no other cluster.
 
         Raises:
             UsageError: the context names no token; SDK 5 cannot address one HSM of a real cluster.
+            Unreachable: all its tokens belong to other clusters.
         """
-        from hsmctl.token.replicas import lab_replicas
+        from hsmctl.token.replicas import cluster_tokens, lab_replicas
 
-        return lab_replicas(cluster) if self.in_lab else self.token_replicas()
+        return lab_replicas(cluster) if self.in_lab else cluster_tokens(self.context, cluster.cluster_id)
 
     def token_replicas(self) -> tuple[Replica, ...]:
         """The context's PKCS#11 tokens.
@@ -431,10 +441,18 @@ class Connection:
 
     def checking_login(self, cluster: Cluster | str | None = None) -> Login | None:
         """The crypto user that checks keys; None where the context does not name one with its password."""
-        context = self.context_of(cluster)
-        if not context.user or context.password is None:
+        entry = self._checking_entry(cluster)
+        if not entry.user or entry.password is None:
             return None
-        return _login(context.user, self.secret(context.password, Prompt(PromptKind.PASSWORD, context.user), cluster))
+        return _login(entry.user, self.secret(entry.password, Prompt(PromptKind.PASSWORD, entry.user), cluster))
+
+    def _checking_entry(self, cluster: Cluster | str | None) -> Context | TokenEntry:
+        """The settings that name the crypto user of a cluster: its own, else those of one of its tokens."""
+        context = self.context_of(cluster)
+        if context.user or not cluster:
+            return context
+        cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id
+        return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
     def further_logins(self, cluster: Cluster | str | None = None) -> tuple[Login, ...]:
         """The other crypto users whose keys a sync check lists."""

@@ -73,6 +73,17 @@ class Account:
             return found[0]
         return self.once(("elsewhere", cluster_id), lambda: self._elsewhere(cluster_id))
 
+    def with_neighbors(self, cluster_id: str) -> tuple[Cluster, tuple[Cluster, ...]]:
+        """The cluster with this id, and all clusters of this region and of its own, whichever the context lists."""
+        clusters = self.described()
+        for cluster in clusters:
+            if cluster.cluster_id == cluster_id:
+                return cluster, clusters
+        cluster = self.anywhere(cluster_id)
+        region = cluster.region
+        clusters_there = self.once(("clusters in", region), lambda: self._aws.plane_in(region, 2).clusters())
+        return cluster, (*clusters, *clusters_there)
+
     def _elsewhere(self, cluster_id: str) -> Cluster:
         clock, unread = SystemClock(), []
         for region, outcome in in_parallel(

@@ -20,7 +20,7 @@ from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
-    from hsmctl.host.io.cli_console import ConsoleChooser
+    from hsmctl.host.io.console_chooser import ConsoleChooser
 
 _logger = logging.getLogger(__name__)
 

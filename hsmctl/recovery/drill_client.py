@@ -29,7 +29,7 @@ class DrillReader(Service):
     """The client hosts of a context, as a drill uses them."""
 
     def choose(self, source: str, host: str | None, group: str) -> DrillClient:
-        """This host or the first that answers; `group` is the source cluster's security group, if it is in the VPC.
+        """This host or the first that serves `source`; `group` is that cluster's security group, if it is in the VPC.
 
         Raises:
             Conflict: the host could not read a temporary cluster.
@@ -45,7 +45,7 @@ class DrillReader(Service):
         """The users and keys of a temporary cluster. No key is used."""
         try:
             config = self._configure(host, cluster, source, own_file=own_file)
-            with self.connection.console.consoles.open(host, cluster.cluster_id, config) as console:
+            with self.connection.console.open(cluster.cluster_id, host, config) as console:
                 _check_connected(console, cluster)
                 return self._contents(console)
         finally:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.errors import UsageError
-from hsmctl.base.settings import Context
+from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.base.settings_hints import toml_hint
 from hsmctl.token.rules.replica import Replica
@@ -48,6 +49,38 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
         Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)
         for entry in context.tokens
     )
+
+
+def cluster_tokens(context: Context, cluster_id: str) -> tuple[Replica, ...]:
+    """The context's tokens, without those of other clusters.
+
+    Raises:
+        UsageError: the context names none.
+        Unreachable: all belong to other clusters.
+    """
+    replicas = []
+    for entry, replica in zip(context.tokens, token_replicas(context), strict=True):
+        if not entry.cluster and is_cloudhsm_library(entry.module):
+            replicas.append(replace(replica, expected_cluster=cluster_id))
+        elif entry.cluster in ("", cluster_id):
+            replicas.append(replica)
+    if not replicas:
+        why = "; ".join(f"token {entry.name} belongs to {entry.cluster}" for entry in context.tokens)
+        hint = toml_hint("add a token for it", "name", "module", f'cluster = "{cluster_id}"', table="tokens")
+        raise Unreachable(f"cannot read the keys of {cluster_id}", why, hint)
+    return tuple(replicas)
+
+
+def is_cloudhsm_library(module: str) -> bool:
+    """Whether the path of a PKCS#11 library is that of Client SDK 5, by its file name."""
+    return "cloudhsm" in module.rpartition("/")[2]
+
+
+def names_aws(context: Context) -> bool:
+    """Whether the context says where its clusters are. One that has only tokens works without AWS."""
+    if context.kind is ContextKind.LAB:
+        return True
+    return bool(context.clusters or context.account_id or context.region or context.profile)
 
 
 def _address(entry: TokenEntry) -> str:

@@ -32,8 +32,10 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     if deep and not (connection.in_lab or connection.context.tokens):
         raise UsageError("--deep", "the HSMs of a real cluster cannot be read one by one", ":check --via login")
     typed = given.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
+    wanted = EvidenceOptions(via=via, replicas=deep)
     return given.params["cluster"] or "", CheckOptions(
-        levels=levels(connection.context, EvidenceOptions(via=via, replicas=deep)),
+        levels=levels(connection.context, wanted, None),
+        plain=via is None and not deep,
         each_hsm=via == "each-hsm",
         client=client,
         seconds=given.params["deadline"] if typed else None,

@@ -168,10 +168,11 @@ class ContextSession:
     def by_coverage(self) -> bool:
         """Whether clusters are checked by what they report, because a real cluster is one replica to its clients.
 
-        As in `sync check`, so is the lab, and a context with tokens is checked by asking each token.
+        As in `sync check`, so is the lab. Several tokens of a context are compared as well.
         """
-        context = self.connection.context
-        return not context.tokens and bool(context.clients or context.clusters)
+        from hsmctl.sync.check_sources import has_evidence
+
+        return has_evidence(self.connection.context)
 
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check the cluster with these options, or as before; results are published as they arrive.
@@ -205,17 +206,23 @@ class ContextSession:
     async def _checked(
         self, cluster: Cluster, check: SyncCheck, options: CheckOptions | None
     ) -> AsyncIterator[SyncCheck]:
-        if (options.levels or options.each_hsm) if options else self.by_coverage:
-            from hsmctl.screens.state.run_coverage_check import check_cluster
+        from hsmctl.screens.state.run_coverage_check import check_cluster, with_evidence
+        from hsmctl.screens.state.run_sync_check import check_replicas
+        from hsmctl.screens.state.sync_check import CheckOptions
 
+        from hsmctl.sync.check_sources import compares_tokens
+
+        options = options or CheckOptions(plain=True)
+        wants_evidence = options.plain and self.by_coverage
+        compares = compares_tokens(self.connection.context, cluster.cluster_id)
+        if options.levels or options.each_hsm or (wants_evidence and not compares):
             yield await check_cluster(self.connection, cluster, check)
             return
-        from hsmctl.screens.state.run_sync_check import check_replicas
-
-        async for grown in check_replicas(
-            self.connection, self._replicas(cluster), check, options.nonce if options else None
-        ):
+        grown = check
+        async for grown in check_replicas(self.connection, self._replicas(cluster), check, options.nonce):
             yield grown
+        if wants_evidence:
+            yield await with_evidence(self.connection, cluster, grown)
 
     async def apply(self, plan: Plan) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
@@ -285,6 +292,10 @@ class ContextSession:
             Conflict: there are none.
             UsageError: the context does not name any.
         """
+        from hsmctl.sync.check_sources import compares_tokens
+
+        if not self.lab and compares_tokens(self.connection.context, cluster.cluster_id):
+            return self.connection.token_replicas()
         replicas = self.connection.replicas(cluster)
         if not replicas:
             raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", "hsmctl hsm list")

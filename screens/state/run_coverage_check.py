@@ -12,6 +12,7 @@ from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
+from hsmctl.sync.check_sources import joined_exit
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
 
@@ -34,6 +35,23 @@ async def check_cluster(connection: Connection, cluster: Cluster, before: SyncCh
             not_read = error
     checked = await call(partial(_evidence, connection, cluster, before, options), seconds=limit)
     return replace(checked, not_read=not_read)
+
+
+async def with_evidence(connection: Connection, cluster: Cluster, compared: SyncCheck) -> SyncCheck:
+    """Check the cluster after a comparison of tokens. Its evidence is shown instead if it has the worse result.
+
+    Either way its problems are stored, so the status shows them.
+
+    Raises:
+        HsmctlError: no source answered.
+    """
+    checked = await check_cluster(connection, cluster, compared)
+    if compared.report is None or checked.coverage is None:
+        return checked
+    comparison = compared.report.exit_code
+    if joined_exit(comparison, [checked.coverage.exit_code]) is comparison:
+        return compared
+    return checked
 
 
 def _evidence(connection: Connection, cluster: Cluster, before: SyncCheck, options: CheckOptions) -> SyncCheck:

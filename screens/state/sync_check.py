@@ -25,6 +25,8 @@ class CheckOptions:
 
     levels: frozenset[EvidenceLevel] = frozenset()
     """The levels of a real cluster's evidence; none if HSMs or tokens are read one by one."""
+    plain: bool = False
+    """Whether nothing chooses the source, so that a comparison of tokens is followed by the cluster's evidence."""
     each_hsm: bool = False
     """Whether HSMs are read one by one through a client host."""
     client: str | None = None

@@ -306,11 +306,12 @@ class SyncScreen(ClusterBaseScreen):
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
         lab, cluster = self.session.lab, self.session.by_coverage
+        has_tokens = bool(self.session.connection.context.tokens)
         ways = (
             (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", cluster),
             (":check --via each-hsm", "Key matrix through a client host; experimental.", cluster),
             (":check --via lab-node", "Key matrix, which only the lab can read directly.", lab),
-            (":check --deep", "Verifies each key by using it once.", lab or not cluster),
+            (":check --deep", "Verifies each key by using it once.", lab or has_tokens),
         )
         return [(line, says) for line, says, possible in ways if possible]
 

@@ -7,12 +7,13 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 from support.host import sshd
 from support.host.sshd import Sshd, prepared, running
+from support.world import FakePlane, World, three_hsms
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
@@ -205,11 +206,11 @@ def test_temporary_files_are_gone_afterwards(host: Host) -> None:
 
 
 def test_a_host_without_the_client_or_the_cluster_says_so(host: Host) -> None:
-    with (
-        host.consoles().open(host.name, "cluster-zzzzzzzzzzz") as console,
-        pytest.raises(Conflict, match="not configured"),
-    ):
-        console.users()
+    other = replace(three_hsms(), cluster_id="cluster-zzzzzzzzzzz")
+    connection = World(plane=FakePlane(other)).hsmctl()
+    connection.consoles = host.consoles()
+    with pytest.raises(Conflict, match=f"is configured for {CLUSTER}"):
+        connection.console.speaker(other.cluster_id)
     (host.folder / "cloudhsm-cli").unlink()
     with host.consoles().open(host.name, CLUSTER) as console, pytest.raises(Conflict, match="no cloudhsm-cli"):
         console.users()

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import pytest
 from support.host.memory_clients import MemoryCluster, MemoryConsoles
-from support.world import CLUSTER, HSMS, FakeClock
+from support.world import CLUSTER, HSMS, FakeClock, World
 
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
-from hsmctl.host.io.cli_console import ConsoleChooser
+from hsmctl.host.io.console_chooser import ConsoleChooser
 from hsmctl.host.login_check import LockedUserCheck
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
@@ -25,14 +25,16 @@ class Door:
     """A gate with a client host; it records the logins that were allowed."""
 
     def __init__(self) -> None:
-        self.cluster = MemoryCluster(hsms=HSMS, addresses=())
+        self.cluster = MemoryCluster(hsms=HSMS, addresses=("127.16.1.10",))
         self.through: list[str] = []
         self.asked = 0
         self.caution = LockedUserCheck(self.console, self.behind, FakeClock())
 
     def console(self) -> ConsoleChooser:
         self.asked += 1
-        return ConsoleChooser(consoles=MemoryConsoles(self.cluster))
+        world = World()
+        world.consoles = MemoryConsoles(self.cluster)
+        return world.hsmctl().console
 
     @contextmanager
     def behind(self, _: Replica, login: Login, __: float) -> Iterator[None]:

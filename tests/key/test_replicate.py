@@ -19,6 +19,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
 
+AWAY = ("127.17.1.10", "127.17.2.10", "127.17.3.10")
 CLONE = "cluster-b2b3c4d5e6f"
 ME = "crypto_user"
 HALVES = ((1, "private"), (2, "public"))
@@ -42,11 +43,12 @@ class Clones(MemoryConsoles):
 
     def __init__(self, world: World, folder: Path) -> None:
         super().__init__(world.consoles.cluster)
-        self.clone, self.sent, self.lost_at = MemoryCluster(HSMS, ()), list[str](), ""
+        self.clone, self.sent, self.lost_at = MemoryCluster(HSMS, AWAY), list[str](), ""
         self.world, self._folder, world.consoles = world, folder, self
         source = replace(three_hsms(), certificates=Certificates(cluster="certificate"))
         world.plane.held[CLUSTER] = source
-        self.away = FakePlane(replace(source, cluster_id=CLONE, region="eu-west-1"))
+        hsms = tuple(replace(hsm, address=address) for hsm, address in zip(source.hsms, AWAY, strict=True))
+        self.away = FakePlane(replace(source, cluster_id=CLONE, region="eu-west-1", hsms=hsms))
         world.aws.regions = lambda: ["eu-west-1"]
         world.aws.plane_in = lambda *_: self.away
         self.cluster.each(lambda users: users.update(alice=Stored("crypto-user", "hers")))
@@ -58,7 +60,7 @@ class Clones(MemoryConsoles):
         return hsmctl(self.world, *words, folder=self._folder)
 
     @contextmanager
-    def open(self, host: str, cluster_id: str) -> Iterator[MemoryConsole]:
+    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[MemoryConsole]:
         console = MemoryConsole(self.clone if cluster_id == CLONE else self.cluster, cluster_id, host)
         console.join = self._join
         yield console

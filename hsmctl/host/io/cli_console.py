@@ -13,7 +13,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -21,8 +20,6 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.settings_hints import ADD_CLIENT
-from hsmctl.base.text_format import shell_word
 from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer
@@ -62,8 +59,10 @@ class CliConsoles:
     def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[CliConsole]:
         """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration.
 
+        It does not check which cluster the host serves: everything else opens a console with `ConsoleChooser`.
+
         Raises:
-            Conflict: no such host, no cloudhsm-cli on it, or the cluster is not in its configuration.
+            Conflict: no such host, or no cloudhsm-cli on it.
             Denied: its host key is unknown, changed or revoked, or it refused the login.
             Unreachable: it did not answer.
         """
@@ -229,59 +228,10 @@ class CliConsole:
 
     @cached_property
     def _configuration(self) -> ClientConfiguration:
-        found = parse_configuration(f"{self.host}: {self._config}", self._files.read(self._config))
-        if found.of(self._cluster_id) is None:
-            known = ", ".join(each.cluster_id or "a cluster without an id" for each in found.clusters) or "none"
-            raise Conflict(
-                f"{self._cluster_id} is not configured on {self.host}",
-                f"{self._config} has: {known}",
-                f"hsmctl client configure {shell_word(self.host)}",
-            )
-        return found
+        return parse_configuration(f"{self.host}: {self._config}", self._files.read(self._config))
 
     @property
     def _which(self) -> tuple[str, ...]:
         """The option that selects the cluster, if the host has configurations for several."""
         several = len(self._configuration.clusters) > 1 or self._environment
         return ("--cluster-id", self._cluster_id) if several else ()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConsoleChooser:
-    """The client hosts with cloudhsm-cli."""
-
-    consoles: CliConsoles
-
-    @contextmanager
-    def open(self, cluster_id: str, host: str | None = None) -> Iterator[CliConsole]:
-        """Open cloudhsm-cli on this host, or on the first host of the context that answers.
-
-        Raises:
-            Conflict: the context has no client host, or the host has no cloudhsm-cli.
-            Unreachable: no host answered.
-            Denied: a host key or a login was refused. Then no other host is tried.
-        """
-        names = (host,) if host else self.consoles.names()
-        if not names:
-            raise Conflict(
-                "no client host",
-                "users, quorum and policies of a cluster can only be read through cloudhsm-cli",
-                ADD_CLIENT,
-            )
-        with ExitStack() as stack:
-            yield self._first(stack, names, cluster_id)
-
-    def speaker(self, cluster_id: str) -> str:
-        """The name of the first client host that answers; raises the errors of `open`."""
-        with self.open(cluster_id) as console:
-            return console.host
-
-    def _first(self, stack: ExitStack, names: tuple[str, ...], cluster_id: str) -> CliConsole:
-        """Open the first host that answers. Errors are ignored, except those of the last host."""
-        *others, last = names
-        for name in others:
-            try:
-                return stack.enter_context(self.consoles.open(name, cluster_id))
-            except (Unreachable, Conflict):
-                continue
-        return stack.enter_context(self.consoles.open(last, cluster_id))

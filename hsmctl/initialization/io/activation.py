@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING
+
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
@@ -10,13 +13,16 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
 
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+
 
 class CliActivation(Service):
-    """Activates with cloudhsm-cli on the first client host of the context."""
+    """Activates with cloudhsm-cli on a client host that serves the cluster."""
 
     def activate(self, cluster: Cluster, password: Secret) -> None:
         """Set the password of the first admin, `admin` (cloudhsm-cli `cluster activate`)."""
-        with self.connection.consoles.open(self.host, cluster.cluster_id) as console:
+        with self._console(cluster) as console:
             console.activate(password)
 
     def activated(self, cluster: Cluster) -> bool:
@@ -26,24 +32,26 @@ class CliActivation(Service):
     def login(self, cluster: Cluster, admin: str, password: Secret) -> None:
         """Log the admin in and out once to test its password."""
         login = Login(admin, password)
-        with self.connection.consoles.open(self.host, cluster.cluster_id) as console, console.login(login, Role.ADMIN):
+        with self._console(cluster) as console, console.login(login, Role.ADMIN):
             return
 
     def create_admin(self, cluster: Cluster, admin: str, password: Secret, name: str, new: Secret) -> None:
         """Log in as `admin` and create another admin, `name`, with the password `new`."""
         login = Login(admin, password)
-        opened = self.connection.consoles.open(self.host, cluster.cluster_id)
-        with opened as console, console.login(login, Role.ADMIN) as session:
+        with self._console(cluster) as console, console.login(login, Role.ADMIN) as session:
             session.create_user(name, Role.ADMIN, new)
 
     def admins(self, cluster: Cluster) -> tuple[str, ...]:
         """The names of all admins; needs no login."""
-        with self.connection.consoles.open(self.host, cluster.cluster_id) as console:
+        with self._console(cluster) as console:
             return tuple(user.name for user in console.users() if user.role == Role.ADMIN)
+
+    def _console(self, cluster: Cluster) -> AbstractContextManager[CliConsole]:
+        return self.connection.console.open(cluster.cluster_id)
 
     @property
     def host(self) -> str:
-        """The client host.
+        """The client host to configure for a new cluster.
 
         Raises:
             Conflict: the context has no client host.

@@ -16,12 +16,13 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.sync.check_sources import compares_tokens, has_evidence
 from hsmctl.sync.cluster_check import ClusterChecks
 from hsmctl.sync.rules.cluster_evidence import Clue, CoverageFinding, EvidenceLevel, EvidenceSeverity, NextStep, minute
 from hsmctl.sync.rules.cluster_verdict import ComparedItem, CoverageReport, CoverageVerdict, HsmCounts
 
 LAB_NODE = "lab-node"
-_MOST_SECONDS = 180.0
+MOST_SECONDS = 180.0
 """The time limit if none is typed."""
 _EXPLAINED = 3
 """How many findings are shown with their evidence and steps, unless the output is wide."""
@@ -122,11 +123,12 @@ class EvidenceOptions:
     """Whether an option was given that needs replicas."""
 
 
-def levels(context: Context, wanted: EvidenceOptions) -> frozenset[EvidenceLevel]:
+def levels(context: Context, wanted: EvidenceOptions, cluster: str | None) -> frozenset[EvidenceLevel]:
     """The levels of evidence to use; none if replicas are compared one by one.
 
-    To its clients a cluster is one replica, so it is checked by these levels unless the context has tokens. A lab is
-    checked in the same way. Its HSMs can also be read one by one, which shows whether the evidence was right.
+    To its clients a cluster is one replica, so it is checked by these levels unless there are several tokens to
+    compare. A lab is checked in the same way. Its HSMs can also be read one by one, which shows whether the evidence
+    was right.
 
     Raises:
         UsageError: the options do not fit together.
@@ -142,8 +144,14 @@ def levels(context: Context, wanted: EvidenceOptions) -> frozenset[EvidenceLevel
                 "leave out --replica, --deep, --require, --min-copies and the baseline options",
             )
         return frozenset(list(EvidenceLevel)[: list(EvidenceLevel).index(EvidenceLevel(str(wanted.via))) + 1])
-    alone = wanted.via is None and not context.tokens and not wanted.replicas
-    return frozenset(EvidenceLevel) if alone and (context.clients or context.clusters) else frozenset()
+    if wants_evidence(context, wanted) and not compares_tokens(context, cluster):
+        return frozenset(EvidenceLevel)
+    return frozenset()
+
+
+def wants_evidence(context: Context, wanted: EvidenceOptions) -> bool:
+    """Whether the cluster's own evidence is read because no option chooses anything else."""
+    return wanted.via is None and not wanted.replicas and has_evidence(context)
 
 
 def check_evidence(
@@ -159,7 +167,9 @@ def check_evidence(
     code = report.exit_code
     if wanted.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
-    return session.show(COVERAGE, _document(report, asked, session), region=found.region, warnings=warnings, code=code)
+    return session.show(
+        COVERAGE, coverage_document(report, asked, session), region=found.region, warnings=warnings, code=code
+    )
 
 
 def checked_cluster(
@@ -174,7 +184,7 @@ def checked_cluster(
     """
     connection = session.connection
     if seconds is None:
-        with ended_after(_MOST_SECONDS):
+        with ended_after(MOST_SECONDS):
             found = find_cluster(session, cluster)
             return found, connection.use(ClusterChecks).check_and_record(found, asked, client)
     until = connection.clock.monotonic() + seconds - session.age()
@@ -183,12 +193,16 @@ def checked_cluster(
 
 
 def find_cluster(session: Session, cluster: str | None) -> Cluster:
-    """The named or the only cluster, after a check of the account."""
+    """The named cluster, that of the context's only token, or the only cluster, after a check of the account."""
+    context = session.connection.context
+    if cluster is None and len(context.tokens) == 1 and len(context.clusters) != 1:
+        cluster = context.tokens[0].cluster or None
     session.check_account(cluster)
     return session.connection.account.only(cluster)
 
 
-def _document(report: CoverageReport, levels: frozenset[EvidenceLevel], session: Session) -> Coverage:
+def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], session: Session) -> Coverage:
+    """The document of a check that used these levels of evidence."""
     evidence = report.evidence
     return Coverage(
         cluster_id=evidence.cluster_id,
@@ -239,7 +253,8 @@ def _row(finding: CoverageFinding, options: str) -> EvidenceRow:
     )
 
 
-def _lines(found: Coverage, page: Page) -> Iterator[str]:
+def coverage_lines(found: Coverage, page: Page) -> Iterator[str]:
+    """The result as text."""
     if found.verdict == CoverageVerdict.NO_DIFFERENCE_SEEN:
         yield f"{VERDICTS[found.verdict].glyph} {found.says}. {found.not_checked or ''}".strip()
     for number, row in enumerate(found.findings):
@@ -286,7 +301,8 @@ def _one_line(row: EvidenceRow) -> str:
     )
 
 
-def _verdict(found: Coverage) -> Check:
+def coverage_check(found: Coverage) -> Check:
+    """The result for a monitoring system."""
     named = "; ".join(map(_one_line, found.findings[:5]))
     severities = {"drift": Level.CRITICAL, "attributes": Level.WARNING, "unseen": Level.UNKNOWN, "note": Level.OK}
     cases = [
@@ -306,8 +322,8 @@ def _verdict(found: Coverage) -> Check:
 COVERAGE: View[Coverage] = View(
     schema="sync.coverage@1",
     document=Coverage,
-    lines=_lines,
+    lines=coverage_lines,
     names=lambda found: dict.fromkeys(row.name for row in found.findings),
     items=lambda found: found.findings,
-    check=_verdict,
+    check=coverage_check,
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from hsmctl.base.errors import ExitCode
@@ -13,6 +13,7 @@ from hsmctl.base.text_format import brief, counted, counted_of, instant, user_na
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.commands.check_cluster import Coverage, coverage_check, coverage_lines
 from hsmctl.sync.replica_check import MAX_READS
 from hsmctl.sync.rules.baseline import BaselineChanges
 from hsmctl.sync.rules.compared_key import ComparedKey
@@ -150,6 +151,8 @@ class SyncReport:
     """How often keys were used, on all replicas together."""
     aws_requests: int
     """Requests sent to AWS, including retries."""
+    clusters: tuple[Coverage, ...] = ()
+    """The evidence of the clusters behind the tokens, as in sync.coverage@1; verdict and exit code include it."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -304,6 +307,14 @@ def progress(reading: Reading) -> str:
 
 
 def _lines(report: SyncReport, page: Page) -> Iterator[str]:
+    yield from _comparison_lines(report, page)
+    for cluster in report.clusters:
+        yield ""
+        yield f"{cluster.cluster_id}:"
+        yield from coverage_lines(cluster, page)
+
+
+def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
     mark = VERDICTS[SyncVerdict(report.verdict)]
     if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
         mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
@@ -445,7 +456,7 @@ def _check(report: SyncReport) -> Check:
 
 
 def _cases(report: SyncReport) -> Iterator[Case]:
-    """One case for each replica and for each key that differs."""
+    """One case for each replica, for each key that differs, and for each finding about a cluster."""
     for replica in report.replicas:
         level = Level.UNKNOWN if replica.keys is None else Level.OK
         yield Case(labels={"replica": replica.name}, level=level, says=replica.error or "")
@@ -453,6 +464,9 @@ def _cases(report: SyncReport) -> Iterator[Case]:
         only = row.worst == Cell.ATTRIBUTES
         labels = {"key": _name(row), "class": row.object_class, "id": row.key_id.hex()}
         yield Case(labels=labels, level=Level.WARNING if only else Level.CRITICAL, says="; ".join(_found(row)))
+    for cluster in report.clusters:
+        for case in coverage_check(cluster).cases:
+            yield replace(case, labels={"cluster": cluster.cluster_id, **case.labels})
 
 
 CHECK: View[SyncReport] = View(

@@ -66,7 +66,7 @@ def evidence_sync(
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
     report: Report | CoverageReport
-    if asked := levels(session.connection.context, EvidenceOptions(via=via)):
+    if asked := levels(session.connection.context, EvidenceOptions(via=via), cluster):
         one, report = checked_cluster(session, cluster, asked, None, deadline if typed("deadline") else None)
         clusters = [one]
     else:

@@ -12,6 +12,7 @@ from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
 from hsmctl.state.io.history_file import History
 from hsmctl.state.rules.past_check import KEYS, KnownProblem
+from hsmctl.sync.check_sources import compares_tokens
 from hsmctl.sync.commands.check_document import progress
 from hsmctl.sync.known_problems import remember
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -36,6 +37,8 @@ def checked(
 
     def find() -> tuple[Replica, ...]:
         session.check_account(cluster)
+        if not (names or connection.in_lab) and compares_tokens(connection.context, cluster):
+            return connection.token_replicas()
         return session.replicas(cluster, names)
 
     replicas = within(find, "AWS", clock=connection.clock, deadline=deadline)

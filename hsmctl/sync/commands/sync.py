@@ -11,10 +11,11 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, tim
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
-from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels
+from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, check_evidence, levels, wants_evidence
 from hsmctl.sync.commands.check_document import CHECK, CheckRequirements, document
 from hsmctl.sync.commands.each_hsm import check_each_hsm
 from hsmctl.sync.commands.run_check import checked, deep_nonce
+from hsmctl.sync.commands.token_clusters import check_token_clusters, with_clusters
 from hsmctl.sync.rules.baseline import Baseline, BaselineChanges, baseline, since
 from hsmctl.sync.rules.comparison import Report, SyncVerdict
 
@@ -48,7 +49,10 @@ from hsmctl.sync.rules.comparison import Report, SyncVerdict
     "each-hsm (experimental) reads each HSM through a client host.",
 )
 @click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host to ask. Default: the first that serves the cluster.",
 )
 @timeout_option("10s", show_default="10s; 3m if a client host is asked")
 @click.option("--deep", is_flag=True, help="Verify each key cryptographically by using it once.")
@@ -98,7 +102,8 @@ def check_sync(
 
     The HSMs of a real cluster cannot be asked one by one. The check uses AWS's counts per HSM, the users, quorum values
     and trust anchors that a client host reports, and the keys that the crypto user sees. Its grade is "reported". A lab
-    is checked in the same way; --via lab-node compares its HSMs one by one.
+    is checked in the same way; --via lab-node compares its HSMs one by one. If the context has several tokens, their
+    keys are compared too.
 
     Without --deep, keys are compared by the attributes and check values that HSMs report. With --deep each key signs,
     encrypts or decrypts a random number, which verifies it. HSMs log each use and may count it.
@@ -109,7 +114,7 @@ def check_sync(
     wanted = EvidenceOptions(via=via, client=client, full_scope=bool(require_scope), replicas=replicas)
     if via == "each-hsm":
         return check_each_hsm(session, cluster, wanted, deadline if typed("deadline") else None)
-    if asked := levels(session.connection.context, wanted):
+    if asked := levels(session.connection.context, wanted, cluster):
         return check_evidence(session, cluster, asked, wanted, deadline if typed("deadline") else None)
     earlier = load(then) if then else None
     report = checked(
@@ -129,6 +134,11 @@ def check_sync(
         _save(keep, report, session)
     demand = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
     answer = document(report, demand, drift, session.connection.aws.requests)
+    if wants_evidence(session.connection.context, wanted):
+        until = None
+        if typed("deadline"):
+            until = session.connection.clock.monotonic() + deadline - session.age()
+        answer = with_clusters(answer, check_token_clusters(session, cluster, client, until), session)
     code = session.show(CHECK, answer, warnings=answer.warnings, code=answer.exit)
     if via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
         # Keys that are changing need only time; for any other gap, the evidence of the cluster names the cause.

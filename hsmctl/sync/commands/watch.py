@@ -23,11 +23,19 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.cluster_check import ClusterChecks
-from hsmctl.sync.commands.check_cluster import EVIDENCE_MARKS, LAB_NODE, EvidenceOptions, find_cluster, levels
+from hsmctl.sync.commands.check_cluster import (
+    EVIDENCE_MARKS,
+    LAB_NODE,
+    EvidenceOptions,
+    find_cluster,
+    levels,
+    wants_evidence,
+)
 from hsmctl.sync.commands.run_check import checked
+from hsmctl.sync.commands.token_clusters import TokenClusters, check_token_clusters
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceLevel, EvidenceSeverity
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
 from hsmctl.sync.rules.comparison import Report
 
 
@@ -70,6 +78,43 @@ def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[S
 
 def _by_subject(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
     return {each.identity: each for each in (report.findings if report else ())}
+
+
+@dataclass(frozen=True, slots=True)
+class TokenRound:
+    """One comparison of tokens, with the evidence of their clusters."""
+
+    comparison: Report
+    clusters: TokenClusters
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of both."""
+        return self.clusters.exit_code(self.comparison.exit_code)
+
+
+def _token_round(session: Session, cluster: str | None, seconds: float) -> TokenRound:
+    """Each of the two parts has the whole time limit, so that a token that hangs does not hide the evidence."""
+    comparison = checked(session, cluster, (), seconds)
+    until = session.connection.clock.monotonic() + seconds
+    return TokenRound(comparison, check_token_clusters(session, cluster, None, until))
+
+
+def _round_changes(before: TokenRound | None, after: TokenRound) -> tuple[SyncChange, ...]:
+    """The changes of the comparison, then those of each cluster, whose id begins their subjects."""
+    news = list(changes(before.comparison if before else None, after.comparison))
+    earlier = before.clusters if before else TokenClusters()
+    earlier_reports = {report.evidence.cluster_id: report for report in earlier.reports}
+    for report in after.clusters.reports:
+        cluster_id = report.evidence.cluster_id
+        cluster_news = evidence_changes(earlier_reports.get(cluster_id), report)
+        news += [replace(change, subject=f"{cluster_id} {change.subject}".strip()) for change in cluster_news]
+    error = after.clusters.error
+    if error and str(error) != str(earlier.error):
+        says = f"unknown: the cluster's own evidence was not read: {error}"
+        unknown = CoverageVerdict.UNKNOWN
+        news.append(SyncChange(kind=SyncChangeKind.VERDICT, subject="clusters", before=None, after=unknown, says=says))
+    return tuple(news)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,26 +174,33 @@ def watch_sync(
     code = int(ExitCode.OK)
 
     clock = session.connection.clock
-    news_of: Iterator[tuple[Report | CoverageReport | HsmctlError, tuple[SyncChange, ...]]]
-    if via is None and session.connection.context.kind is ContextKind.LAB:
-        via = LAB_NODE
-    if asked := levels(session.connection.context, EvidenceOptions(via=via, replicas=bool(names))):
+    context = session.connection.context
+    news_of: Iterator[tuple[Report | CoverageReport | TokenRound | HsmctlError, tuple[SyncChange, ...]]]
+    wanted = EvidenceOptions(via=via, replicas=bool(names))
+    adds_evidence = bool(context.tokens) and wants_evidence(context, wanted)
+    if via is None and context.kind is ContextKind.LAB:
+        wanted = replace(wanted, via=LAB_NODE)
+    if asked := levels(context, wanted, cluster):
         checks = cluster_checks(session, cluster, asked, deadline)
         news_of = watched(checks, evidence_changes, clock, every=every, count=count)
+    elif adds_evidence:
+        news_of = watched(
+            lambda: _token_round(session, cluster, deadline), _round_changes, clock, every=every, count=count
+        )
     else:
         news_of = watched(lambda: checked(session, cluster, names, deadline), changes, clock, every=every, count=count)
     for found, news in news_of:
         now = session.connection.clock.now()
         code = found.exit_code
         rows = (_failed(found, now),) if isinstance(found, HsmctlError) else tuple(_row(each, now) for each in news)
-        if isinstance(found, Report) and session.connection.context.clients:
+        if isinstance(found, Report) and context.clients:
             rows = tuple(map(_keys_only, rows))
         session.show(WATCH, rows)
         session.out.flush()
     return code
 
 
-R = TypeVar("R", Report, CoverageReport)
+R = TypeVar("R", Report, CoverageReport, TokenRound)
 
 
 def watched(

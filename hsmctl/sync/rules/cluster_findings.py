@@ -89,6 +89,17 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """Levels of evidence that failed, and HSMs that the client host does not see."""
     kind, connected, active = EvidenceKind.CONNECTION, evidence.connected, len(evidence.active)
+    if not active:
+        says = "it has no ACTIVE HSM"
+        yield CoverageFinding(
+            kind,
+            evidence.cluster_id,
+            says,
+            EvidenceSeverity.UNSEEN,
+            EvidenceLevel.CONTROL,
+            headline=f"{evidence.cluster_id} has no ACTIVE HSM, so its keys and users cannot be checked",
+            repair=f"hsmctl hsm list {evidence.cluster_id}",
+        )
     for level, why in evidence.failures.items():
         if why not in map(str, evidence.failed_logins.values()):
             headline = f"{_UNREAD[level]}: {why}"

@@ -213,7 +213,7 @@ def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> 
         return CoverageVerdict.NOT_IN_SYNC
     if EvidenceSeverity.ATTRIBUTES in worst:
         return CoverageVerdict.ATTRIBUTES_DIFFER
-    if evidence.users is None and evidence.keys is None and evidence.failures:
+    if evidence.users is None and evidence.keys is None and (evidence.failures or not evidence.active):
         return CoverageVerdict.UNKNOWN
     if EvidenceSeverity.UNSEEN in worst:
         return CoverageVerdict.INCOMPLETE

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from hsmctl.base.evidence import Outcome
@@ -25,6 +25,8 @@ class Replica:
     """Why it cannot be read yet, for example because the HSM is being created. It counts as unreadable."""
     hsm_type: str = ""
     """The CloudHSM type, such as `hsm2m.medium`, which sets the capacity; empty for other tokens."""
+    expected_cluster: str = field(default="", compare=False)
+    """For a CloudHSM library whose token names no cluster: the cluster that was asked about, which it must serve."""
 
     def __str__(self) -> str:
         """The name, as messages print it."""

@@ -110,7 +110,7 @@ class _GatedConsoles(MemoryConsoles):
         self._breaker, self._refused = breaker, refused
 
     @contextmanager
-    def open(self, host, cluster_id):
+    def open(self, host, cluster_id, config=""):
         with super().open(host, cluster_id) as console:
             console.login = self._login
             yield console

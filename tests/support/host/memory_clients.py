@@ -320,7 +320,7 @@ class MemoryConsoles:
         return self._hosts
 
     @contextmanager
-    def open(self, host: str, cluster_id: str) -> Iterator[MemoryConsole]:
+    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[MemoryConsole]:
         if host not in self._hosts:
             raise Conflict(f"no client {host}", f"the context has {', '.join(self._hosts)}", "name one of them")
         if host in self.cluster.down:
@@ -336,7 +336,7 @@ class HangingConsoles(MemoryConsoles):
         self._released = released
 
     @contextmanager
-    def open(self, host: str, cluster_id: str) -> Iterator[MemoryConsole]:
+    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[MemoryConsole]:
         self._released.wait(20)
         with super().open(host, cluster_id) as console:
             yield console

@@ -119,7 +119,10 @@ class RestoredConsoles(MemoryConsoles):
         configured = cluster_id in world.recovery.files or (cluster_id in world.clients.ids and hsms > 1)
         if not configured or cluster_id not in world.recovery.admitted or world.blocked:
             raise Unreachable("cloudhsm-cli", "HSM is disconnected")
-        return self.cluster if world.misled else replace(world.backup, connected=set(world.backup.hsms[:hsms]))
+        addresses = tuple(hsm.address for hsm in world.plane.held[cluster_id].hsms)
+        if world.misled:
+            return replace(self.cluster, addresses=addresses)
+        return replace(world.backup, addresses=addresses, connected=set(world.backup.hsms[:hsms]))
 
 
 class DrillWorld(World):

@@ -1,0 +1,77 @@
+"""Opens cloudhsm-cli on a client host that serves the cluster. Every reader of users, keys and policies starts here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+
+from hsmctl.aws.account import Account
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.host.io.cli_console import CliConsole, CliConsoles
+from hsmctl.host.rules.serving import Serving, not_served, serving
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsoleChooser:
+    """The client hosts with cloudhsm-cli."""
+
+    consoles: CliConsoles
+    account: Account
+    host_names: Callable[[str], Sequence[str]]
+    """The hosts that the context gives a cluster, by its id."""
+
+    @contextmanager
+    def open(self, cluster_id: str, host: str | None = None, config: str = "") -> Iterator[CliConsole]:
+        """Open cloudhsm-cli on this host, or on the first host of the context that answers and serves the cluster.
+
+        `config` is a file on the host that replaces its configuration.
+
+        Raises:
+            NotServed: the hosts that answered are not configured for the cluster.
+            Conflict: the context has no client host, or the host has no cloudhsm-cli.
+            Unreachable: no host answered.
+            Denied: a host key or a login was refused. Then no other host is tried.
+        """
+        names = (host,) if host else self.host_names(cluster_id)
+        if not names:
+            raise Conflict(
+                "no client host",
+                "users, quorum and policies of a cluster can only be read through cloudhsm-cli",
+                ADD_CLIENT,
+            )
+        with ExitStack() as stack:
+            yield self._first_serving(stack, names, cluster_id, config)
+
+    def speaker(self, cluster_id: str) -> str:
+        """The name of the first client host that answers and serves the cluster; raises the errors of `open`."""
+        with self.open(cluster_id) as console:
+            return console.host
+
+    def _first_serving(self, stack: ExitStack, names: Sequence[str], cluster_id: str, config: str) -> CliConsole:
+        """Open the hosts in turn. The one that serves the cluster stays open until `stack` is closed."""
+        cluster, clusters = self.account.with_neighbors(cluster_id)
+        refused: list[tuple[str, Serving]] = []
+        failed: dict[str, HsmctlError] = {}
+        for name in names:
+            with ExitStack() as attempt:
+                try:
+                    console = attempt.enter_context(self.consoles.open(name, cluster_id, config))
+                    judged = serving(console.configuration(), cluster, clusters)
+                except (Unreachable, Conflict) as error:
+                    failed[name] = error
+                    continue
+                if judged.serves:
+                    stack.enter_context(attempt.pop_all())
+                    return console
+                refused.append((name, judged))
+        if not refused:
+            raise failed[names[-1]]
+        error_of_all = not_served(cluster, refused)
+        if not failed:
+            raise error_of_all
+        # A host that did not answer may be the one that serves the cluster.
+        reasons = [error_of_all.why, *(f"{name} could not be asked ({error})" for name, error in failed.items())]
+        hint = next(iter(failed.values())).hint
+        raise Unreachable(f"cannot read {cluster_id}", "; ".join(reasons), hint)

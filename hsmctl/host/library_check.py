@@ -1,0 +1,127 @@
+"""A check before every PKCS#11 login to a cluster: the library must be configured for that cluster.
+
+PKCS#11 does not tell which cluster has answered, so the library's configuration file is read, on its host.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.fanout import within
+from hsmctl.base.settings import Context
+from hsmctl.host.approval import LoginGate
+from hsmctl.host.io.host_files import HostFiles, parse_configuration
+from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.host.rules.serving import not_served, serving
+from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
+from hsmctl.token.login import Login
+from hsmctl.token.replicas import is_cloudhsm_library, names_aws
+from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.aws.account import Account
+    from hsmctl.host.io.client_hosts import HostConnections
+
+_logger = logging.getLogger(__name__)
+_OTHER_FILE = "CLOUDHSM_CONFIG_FILENAME"
+_READ = (
+    "sh",
+    "-c",
+    'IFS= read -r own; IFS= read -r usual; cat -- "${own:-${CLOUDHSM_CONFIG_FILENAME:-$usual}}"',
+)
+"""Prints the file that the library reads: the token's own, that of the host's environment, or the usual one."""
+_VALID_SECONDS = 10.0
+"""How long a passed check counts. One command logs in several times, and a host can be switched while the UI runs."""
+
+
+class LibraryCheck:
+    """A gate that checks the library's configuration before the next gate."""
+
+    def __init__(
+        self,
+        context: Context,
+        hosts: Callable[[], HostConnections],
+        account: Callable[[], Account],
+        gate: LoginGate,
+        clock: Clock,
+    ) -> None:
+        self._context = context
+        self._hosts = hosts
+        self._account = account
+        self._gate = gate
+        self._clock = clock
+        self._valid_until: dict[tuple[str, str], float] = {}
+
+    @contextmanager
+    def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
+        """Allow one login, made inside the context.
+
+        Raises:
+            Unreachable: the library does not serve the cluster. Nothing was sent, and another token may serve it.
+        """
+        cluster_id = replica.cluster_id or replica.expected_cluster
+        checked = (replica.address, cluster_id)
+        if cluster_id and self._valid_until.get(checked, float("-inf")) < self._clock.monotonic():
+            self._check(replica, cluster_id, deadline)
+            self._valid_until[checked] = self._clock.monotonic() + _VALID_SECONDS
+        with self._gate(replica, login, deadline):
+            yield
+
+    def _check(self, replica: Replica, cluster_id: str, deadline: float) -> None:
+        address = parse_address(replica.address)
+        if isinstance(address, NodeAddress):  # the address is one that AWS lists for the cluster
+            return
+        if isinstance(address, RemoteAddress):
+            host = address.host
+            module = address.module
+        else:
+            host = LOCAL
+            module = address
+        configuration = self._configuration(host, module, deadline)
+        if configuration is None:
+            return
+        library = f"token {replica.name}"
+        if configuration.of(cluster_id) is not None and not names_aws(self._context):
+            _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
+            return
+        try:
+            cluster, clusters = within(
+                lambda: self._account().with_neighbors(cluster_id),
+                "AWS",
+                clock=self._clock,
+                deadline=(self._clock.monotonic() + deadline) / 2,  # the login needs the other half
+            )
+        except (Denied, Unreachable, UsageError) as error:
+            if configuration.of(cluster_id) is None:
+                why = "its library is configured for another cluster"
+                raise Unreachable(f"cannot read {cluster_id} through {library}", why, "hsmctl config show") from error
+            # Keys must stay usable while AWS's API is not.
+            _logger.warning("cannot check that %s serves %s: %s", library, cluster_id, error)
+            return
+        judged = serving(configuration, cluster, clusters)
+        if not judged.serves:
+            refusal = not_served(cluster, [(host, judged)])
+            raise Unreachable(f"cannot read {cluster_id} through {library}", refusal.why, refusal.hint)
+
+    def _configuration(self, host: str, module: ModuleAddress, deadline: float) -> ClientConfiguration | None:
+        """The library's configuration; None if there is none and the library is not CloudHSM's, such as a proxy."""
+        folders = {entry.name: entry.config_folder for entry in self._context.clients}
+        usual = f"{folders.get(host) or CLI_FOLDER}/cloudhsm-pkcs11.cfg"
+        paths = f"{module.environment.get(_OTHER_FILE, '')}\n{usual}\n"
+        with closing(self._hosts().connect(host, deadline)) as machine:
+            done = HostFiles(machine, self._clock).run(_READ, paths.encode())
+        if done.status == 0:
+            return parse_configuration(f"the library's configuration on {host}", done.stdout.decode(errors="replace"))
+        if not is_cloudhsm_library(module.path):
+            return None
+        why = done.stderr.decode(errors="replace").strip().removeprefix("cat: ")
+        raise Unreachable(f"cannot tell which cluster the library on {host} serves", why, _NO_FILE)
+
+
+_NO_FILE = "run configure-pkcs11 there, or set config_folder for this client"

@@ -1,0 +1,99 @@
+"""Whether a client host serves a cluster, so that what is read through it is that cluster's answer.
+
+No command of Client SDK 5 tells which cluster has answered, and a restored copy has the same CA and the same users as
+the original. So only the configured addresses can prove it. A cluster id in the configuration can only disprove it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster, HsmState, usual_address
+from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.text_format import shell_word, some
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Serving:
+    """What one configuration of a client host says about a cluster."""
+
+    serves: bool
+    other_clusters: tuple[str, ...] = ()
+    """If it does not serve the cluster, the other clusters that it is configured for."""
+    why: str = ""
+    """If it does not, the words that follow the host's name, such as `serves cluster-a2b3c4d5e6f`."""
+
+
+class NotServed(Conflict):
+    """No host that was asked serves the cluster. Nothing was sent to an HSM, and the answer is unknown."""
+
+    exit_code = ExitCode.UNKNOWN
+    other_clusters: tuple[str, ...] = ()
+    """The clusters that those hosts are configured for instead."""
+
+
+def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iterable[Cluster]) -> Serving:
+    """Judge a configuration: one of its addresses must be an HSM of the cluster, and none an HSM of another.
+
+    `clusters` are all known clusters, with or without this one. Addresses that are missing or out of date do no harm,
+    because a client learns the other HSMs from the first one that answers.
+    """
+    others = [other for other in clusters if other.cluster_id != cluster.cluster_id]
+    entry = configuration.of(cluster.cluster_id)
+    if entry is None:
+        return _configured_for_others(configuration, others)
+    other_ids = _owners(entry, others)
+    has_own_address = not hsm_addresses(cluster).isdisjoint(entry.addresses)
+    if has_own_address and not other_ids:
+        return Serving(serves=True)
+    if has_own_address:
+        why = f"also has addresses of {some(other_ids)}, so either cluster may answer"
+        return Serving(serves=False, other_clusters=other_ids, why=why)
+    if other_ids:
+        return Serving(serves=False, other_clusters=other_ids, why=f"serves {some(other_ids)}")
+    addresses = [address for address in entry.addresses if address != UNCONFIGURED]
+    if not addresses:
+        return Serving(serves=False, why="was never configured")
+    return Serving(serves=False, why=f"is configured for {some(addresses)}, where the cluster has no HSM")
+
+
+def hsm_addresses(cluster: Cluster) -> frozenset[str]:
+    """The IPv4 and IPv6 addresses of a cluster's HSMs, spelled as in a parsed configuration."""
+    hsms = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETED]
+    return frozenset(usual_address(address) for hsm in hsms for address in (hsm.address, hsm.address6) if address)
+
+
+def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
+    """The error for hosts, with their names, of which none serves the cluster."""
+    cluster_id = cluster.cluster_id
+    reasons = [f"{name} {judged.why}" for name, judged in hosts]
+    unused_hosts = [name for name, judged in hosts if not judged.other_clusters]
+    if not hsm_addresses(cluster):
+        reasons.insert(0, "it has no HSM")
+        hint = f"hsmctl hsm add {cluster_id}"
+    elif unused_hosts:
+        hint = f"hsmctl client configure {shell_word(unused_hosts[0])} --cluster {cluster_id}"
+    else:
+        hint = f"use a client host that is configured for it; to check them: hsmctl client check --cluster {cluster_id}"
+    names = [name for name, _ in hosts]
+    error = NotServed(f"cannot read {cluster_id} through {some(names)}", "; ".join(reasons), hint)
+    error.other_clusters = tuple(dict.fromkeys(other for _, judged in hosts for other in judged.other_clusters))
+    return error
+
+
+def _configured_for_others(configuration: ClientConfiguration, others: Sequence[Cluster]) -> Serving:
+    """A configuration without an entry for the cluster."""
+    other_ids: list[str] = []
+    for entry in configuration.clusters:
+        other_ids += _owners(entry, others) or [entry.cluster_id]
+    known_ids = tuple(dict.fromkeys(filter(None, other_ids)))
+    if not known_ids:
+        return Serving(serves=False, why="has no configuration for it")
+    return Serving(serves=False, other_clusters=known_ids, why=f"is configured for {some(known_ids)}")
+
+
+def _owners(entry: ConfiguredCluster, clusters: Sequence[Cluster]) -> tuple[str, ...]:
+    """The ids of the clusters that have an HSM at one of the entry's addresses."""
+    return tuple(cluster.cluster_id for cluster in clusters if not hsm_addresses(cluster).isdisjoint(entry.addresses))

@@ -1,0 +1,37 @@
+"""What a plain `sync check` reads in a context: the cluster's own evidence, the context's tokens, or both.
+
+To PKCS#11 a whole cluster is one token, so a token says nothing about single HSMs and never replaces the evidence.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings import Context
+from hsmctl.token.replicas import is_cloudhsm_library, names_aws
+
+
+def has_evidence(context: Context) -> bool:
+    """Whether the context has a cluster to ask. Client hosts may also be there only for tokens outside AWS."""
+    if not (context.clients or context.clusters):
+        return False
+    if not context.tokens or names_aws(context):
+        return True
+    return any(token.cluster or is_cloudhsm_library(token.module) for token in context.tokens)
+
+
+def compares_tokens(context: Context, cluster_id: str | None) -> bool:
+    """Whether the context has several tokens to compare, unless they all belong to other clusters than the named."""
+    if len(context.tokens) < 2:
+        return False
+    return cluster_id is None or any(token.cluster in ("", cluster_id) for token in context.tokens)
+
+
+def joined_exit(comparison: ExitCode, evidence: Sequence[ExitCode]) -> ExitCode:
+    """The exit code of a comparison of tokens together with the checks of their clusters."""
+    if ExitCode.NO in evidence:
+        return ExitCode.NO
+    if comparison is ExitCode.OK and any(code is not ExitCode.OK for code in evidence):
+        return ExitCode.PARTIAL
+    return comparison
