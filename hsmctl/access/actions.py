@@ -11,6 +11,9 @@ class AccessAction(StrEnum):
     CREATE_USER = "create-user"
     DELETE_USER = "delete-user"
     CHANGE_PASSWORD = "change-password"  # noqa: S105 - an action, not a password
+    CHECK_PASSWORD = "check-password"  # noqa: S105
+    KEEP_PASSWORD = "keep-password"  # noqa: S105
+    STAGE_PASSWORD = "stage-password"  # noqa: S105
     PROMOTE_PASSWORD = "promote-password"  # noqa: S105
     ENROL_MFA = "enrol-mfa"
     REMOVE_MFA = "remove-mfa"

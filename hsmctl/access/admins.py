@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.access.passwords import Passwords
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.secret import Prompt, PromptKind
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
@@ -29,16 +29,24 @@ class Admins(Service):
     """Logs admins in for the steps of plans."""
 
     def act(
-        self, step: Step, service: QuorumTopic | None, act: Act, role: Role = Role.ADMIN
+        self,
+        step: Step,
+        service: QuorumTopic | None,
+        act: Act,
+        role: Role = Role.ADMIN,
+        *,
+        password: Secret | None = None,
     ) -> Generator[str, None, None]:
         """Run `act` as the step's admin; yields progress messages. Without a service no approval is needed.
+
+        With `password` the admin logs in with that instead of its stored one.
 
         Raises:
             Denied: the login is refused, or approvals are needed and no bundle file is given.
             Unreachable: no answer or no approval in time. An interrupted change may have happened.
         """
         access = AdminAccess.of(step.inputs)
-        login, factor = self._credentials(access)
+        login, factor = self._credentials(access, password)
         with self.connection.console.open(access.cluster_id, access.host) as console:
             yield f"logging in as {login.user} on {console.host}"
             with console.login(login, role, factor) as session:
@@ -74,11 +82,14 @@ class Admins(Service):
         prompt = Prompt(PromptKind.PASSPHRASE, place)
         return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt))
 
-    def _credentials(self, access: AdminAccess) -> tuple[Login, SigningKey | None]:
+    def password(self, access: AdminAccess) -> Secret:
+        """The password that the admin logs in with."""
         if access.admin_sink:
-            login = Login(access.admin, self.use(Passwords).saved(access.admin_sink, access.admin))
-        else:
-            login = Login(access.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin)))
+            return self.use(Passwords).saved(access.admin_sink, access.admin, access.cluster_id)
+        return self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
+
+    def _credentials(self, access: AdminAccess, password: Secret | None = None) -> tuple[Login, SigningKey | None]:
+        login = Login(access.admin, password or self.password(access))
         return login, self.signing_key(access.admin_key) if access.admin_key else None
 
 

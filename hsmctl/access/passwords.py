@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import secrets
 import string
+from collections.abc import Callable
 from datetime import timedelta
+from typing import cast
 
 from hsmctl.access.io.password_storage import PasswordStorage, password_storage
+from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.secrets import AwsPassword
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
+from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
@@ -31,9 +36,11 @@ _VISIBLE_WITHIN = timedelta(minutes=2)
 class Passwords(Service):
     """Reads and saves passwords. A place is a text such as `file:/media/a/admin`, which plans store."""
 
-    def place(self, user: str, sink: str = "") -> str:
-        """The place that was typed, else the context's for this user; empty if the password is typed at a prompt."""
-        return self.storage(sink, user).word if sink else self.place_of(self.context.password_source(user), user)
+    def place(self, user: str, sink: str = "", cluster: Cluster | str | None = None) -> str:
+        """The place that was typed, else the cluster's for this user; empty if the password is typed at a prompt."""
+        if sink:
+            return self.storage(sink, user).word
+        return self.place_of(self.connection.context_of(cluster).password_source(user), user)
 
     def place_of(self, source: Source | None, user: str) -> str:
         """The place of a source of the context."""
@@ -58,34 +65,37 @@ class Passwords(Service):
         """The place, for plans and messages."""
         return "the source set in the context" if place == FROM_CONTEXT else self.storage(place, user).says
 
-    def has(self, place: str, user: str) -> bool:
+    def has(self, place: str, user: str, cluster: Cluster | str | None = None) -> bool:
         """Whether the place holds a password to set.
 
         Raises:
             UsageError: it holds one that must not be set.
         """
-        password = self.saved(place, user) if place == FROM_CONTEXT else self.storage(place, user).read()
+        password = self.saved(place, user, cluster) if place == FROM_CONTEXT else self.storage(place, user).read()
         if password is None:
             return False
         check_settable(password, self.says(place, user))
         return True
 
-    def saved(self, place: str, user: str) -> Secret:
+    def saved(self, place: str, user: str, cluster: Cluster | str | None = None) -> Secret:
         """The password in a place.
 
         Raises:
             Conflict: the place is empty.
         """
         if place == FROM_CONTEXT:
-            own = self.context.password if user == self.context.user.lower() else None
-            source = self.context.password_source(user) or own or Source(SourceKind.PROMPT)
-            return self.connection.secret(source, Prompt(PromptKind.PASSWORD, user))
+            context = self.connection.context_of(cluster)
+            own = context.password if user == context.user.lower() else None
+            source = context.password_source(user) or own or Source(SourceKind.PROMPT)
+            return self.connection.secret(source, Prompt(PromptKind.PASSWORD, user), cluster)
         storage = self.storage(place, user)
         if (password := storage.read()) is None:
             raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
         return password
 
-    def provided(self, place: str, user: str, *, pending: bool = False) -> Wait[Secret]:
+    def provided(
+        self, place: str, user: str, cluster: Cluster | str | None = None, *, pending: bool = False
+    ) -> Wait[Secret]:
         """The password to set: the one in the place, else a new one that is saved there; typed without a place.
 
         With `pending` it is the user's next password, which is kept beside the place.
@@ -96,7 +106,7 @@ class Passwords(Service):
         if not place:
             return self._typed(user)
         if place == FROM_CONTEXT:
-            password = self.saved(place, user)
+            password = self.saved(place, user, cluster)
         else:
             storage = self.storage(place, user).pending() if pending else self.storage(place, user)
             password = storage.read() or (yield from self.save(storage, new_password()))
@@ -111,15 +121,8 @@ class Passwords(Service):
         """
         yield f"writing {storage.says}"
         storage.put(password)
-        found = yield from until(
-            storage.read,
-            lambda found: found is not None,
-            lambda _: f"the password is not yet visible in {storage.says}",
-            clock=self.clock,
-            every=min(1.0, self.connection.poll_interval),
-            limit=_VISIBLE_WITHIN,
-        )
-        if found != password:
+        stored = yield from self.visible(storage, storage.read)
+        if stored != password:
             raise Conflict(
                 storage.says,
                 "someone else has saved a different password there",
@@ -127,12 +130,37 @@ class Passwords(Service):
             )
         return password
 
+    def visible(self, storage: PasswordStorage, read: Callable[[], Secret | None]) -> Wait[Secret]:
+        """Wait until `read` finds a password that was just stored.
+
+        Raises:
+            Unreachable: the storage does not show it in time.
+        """
+        password = yield from until(
+            read,
+            lambda password: password is not None,
+            lambda _: f"the password is not yet visible in {storage.says}",
+            clock=self.clock,
+            every=min(1.0, self.connection.poll_interval),
+            limit=_VISIBLE_WITHIN,
+        )
+        return cast("Secret", password)
+
+    def operations_that_set(self, place: str) -> list[Operation]:
+        """The operations in the journal that have changed something with the password in a place."""
+        return [operation for operation in self.connection.operations.all() if _has_set(operation, place)]
+
     def _typed(self, user: str) -> Secret:
         password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user))
         check_password(password.reveal())
         if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True)) != password:
             raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password
+
+
+def _has_set(operation: Operation, place: str) -> bool:
+    changes = (record for record in operation.steps if record.step.effect is not Effect.WAIT)
+    return any(record.state is StepState.DONE and record.step.inputs.get("sink") == place for record in changes)
 
 
 def check_settable(password: Secret, where: str) -> None:

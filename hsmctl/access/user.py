@@ -13,17 +13,18 @@ from datetime import timedelta
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Act, AdminPlans, Admins
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
+from hsmctl.access.password_change import PasswordChanges, setting_uses
+from hsmctl.access.password_sharing import PasswordSharing
+from hsmctl.access.passwords import Passwords
+from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
-from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
@@ -58,54 +59,6 @@ class Users:
     users: tuple[HsmUser, ...]
 
 
-@dataclass(frozen=True, kw_only=True)
-class UserInputs(Inputs):
-    """The user whom a step is about."""
-
-    name: str
-
-
-@dataclass(frozen=True, kw_only=True)
-class RoleInputs(UserInputs):
-    """A user whose password or MFA changes."""
-
-    role: Role
-    sink: str = ""
-    """Where the password to set is kept; empty if it is typed."""
-    rotate: str | None = None
-    """Set if the place has the old password, and the new one is pending beside it."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class CreationInputs(RoleInputs):
-    """A user to create."""
-
-    current: str | None = None
-    """Set if other HSMs have the user, whose current password is needed."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class MfaInputs(RoleInputs):
-    """A user and the new MFA key."""
-
-    key: str
-
-
-@dataclass(frozen=True, kw_only=True)
-class DeletionInputs(UserInputs):
-    """A user to delete, with the role that cloudhsm-cli lists."""
-
-    role: str
-
-
-@dataclass(frozen=True, kw_only=True)
-class CoverageInputs(UserInputs):
-    """A user whose coverage is checked."""
-
-    gone: str = ""
-    """Set if no HSM is to have the user."""
-
-
 class UserAccounts(AdminPlans):
     """Users of clusters."""
 
@@ -114,13 +67,11 @@ class UserAccounts(AdminPlans):
     def playbook(self) -> Playbook:
         """How the steps of user plans are run."""
         runners: dict[str, Runner] = {
-            AccessAction.CREATE_USER: Runner(self._create, self._created, uses=_setting_uses),
+            AccessAction.CREATE_USER: Runner(self._create, self._created, uses=setting_uses),
             AccessAction.DELETE_USER: Runner(self._delete, self._deleted, uses=admin_uses),
-            # It cannot be checked whether the new password is set; setting it again is harmless.
-            AccessAction.CHANGE_PASSWORD: Runner(self._change_password, lambda _, __: None, uses=_setting_uses),
-            AccessAction.PROMOTE_PASSWORD: Runner(self._promote, lambda _, __: None, uses=_setting_uses),
+            **self.use(PasswordChanges).runners(),
             AccessAction.ENROL_MFA: Runner(self._enrol, self._enrolled, uses=admin_uses),
-            AccessAction.REMOVE_MFA: Runner(self._disenrol, self._disenrolled, uses=_setting_uses),
+            AccessAction.REMOVE_MFA: Runner(self._disenrol, self._disenrolled, uses=setting_uses),
             AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
         }
         return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
@@ -155,9 +106,11 @@ class UserAccounts(AdminPlans):
             raise Conflict(f"user {name} exists", f"role {known[name].role}, coverage {known[name].coverage}", step)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
-        return self._user_plan(
-            cluster, access, f"create user {name}", (create, _check_step(access, name)), ChangeEffects(user=name), sink
-        )
+        steps = (create, _check_step(access, name))
+        plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name), sink)
+        place = self.use(Passwords).place(name, sink, cluster)
+        reused = self.use(PasswordSharing).reuse_warnings(cluster, name, place)
+        return replace(plan, warnings=(*plan.warnings, *reused))
 
     def plan_delete(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to delete a user from every HSM. CloudHSM refuses if the user owns keys.
@@ -177,15 +130,15 @@ class UserAccounts(AdminPlans):
             Conflict: there is no such user, or HSMs disagree about its role.
         """
         user = self._find(cluster, access, name)
-        place = self.use(Passwords).place(user.name)
-        rotates = not sink and place not in ("", FROM_CONTEXT)
-        steps = self._rotating(access, user, place) if rotates else _password_steps(access, user)
+        *setting, check = _password_steps(access, user)
+        change = self.use(PasswordChanges).plan(cluster, access, user, tuple(setting), sink)
         title = f"change the password of {user.name}"
-        plan = self._user_plan(cluster, access, title, steps, _effects_on_approver(user), sink)
-        if sink and place and place != self.use(Passwords).place(user.name, sink):
-            stale = f"the context still reads the old password from {self.use(Passwords).says(place, user.name)}"
-            return replace(plan, warnings=(*plan.warnings, stale))
-        return plan
+        plan = self._user_plan(cluster, access, title, (*change.steps, check), _effects_on_approver(user), sink)
+        return replace(
+            plan,
+            preconditions=(*plan.preconditions, *change.preconditions),
+            warnings=(*plan.warnings, *change.warnings),
+        )
 
     def plan_unlock(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to unlock a user by setting a password. It may be the old one.
@@ -274,19 +227,21 @@ class UserAccounts(AdminPlans):
     ) -> Plan:
         """A plan for which the quorum of the service `user` may have to approve."""
         guarded = replace(effects, service=QuorumTopic.USER)
-        steps = tuple(self._placed(step, sink) for step in steps)
+        steps = tuple(self._placed(step, sink, cluster) for step in steps)
         return self._plan(cluster, access, title, steps, guarded, _warnings(effects))
 
-    def _create(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
         new = CreationInputs.of(step.inputs)
-        name, role = new.name, new.role
+        name = new.name
+        role = new.role
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
         if not new.current and self._user(step) is None:
-            password = yield from self._new_password(step)
+            password = yield from self.use(PasswordChanges).new_password(step, found)
         elif new.sink:
-            password = self.use(Passwords).saved(new.sink, name)
+            password = self.use(Passwords).saved(new.sink, name, cluster_id)
         else:
             yield f"{name} already exists on some HSMs: enter its current password, so that it is the same on all"
-            password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name))
+            password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
         yield from self._approved(step, lambda session, approval: session.create_user(name, role, password, approval))
         return {"user": name}
 
@@ -304,18 +259,10 @@ class UserAccounts(AdminPlans):
         user = self._user(step)
         return {} if user is None or user.role not in (DeletionInputs.of(step.inputs).role, INCONSISTENT) else None
 
-    def _change_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        user = RoleInputs.of(step.inputs)
-        name, role, password = user.name, user.role, (yield from self._new_password(step))
-        yield from self._approved(
-            step, lambda session, approval: session.change_password(name, role, password, approval)
-        )
-        return {"user": name}
-
     def _enrol(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = MfaInputs.of(step.inputs)
         name, role, factor = user.name, user.role, self.use(Admins).signing_key(user.key)
-        password = self.connection.asked(Prompt(PromptKind.PASSWORD, name))
+        password = self.connection.asked(Prompt(PromptKind.PASSWORD, name), AdminAccess.of(step.inputs).cluster_id)
         yield from self._approved(
             step, lambda session, approval: session.register_mfa(name, role, password, factor, approval)
         )
@@ -325,13 +272,13 @@ class UserAccounts(AdminPlans):
         user = self._user(step)
         return {"user": user.name} if user and user.mfa == "enabled" else None
 
-    def _disenrol(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _disenrol(self, step: Step, found: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
-        name, role, password = user.name, user.role, (yield from self._new_password(step))
+        password = yield from self.use(PasswordChanges).new_password(step, found)
         yield from self._approved(
-            step, lambda session, approval: session.deregister_mfa(name, role, password, approval)
+            step, lambda session, approval: session.deregister_mfa(user.name, user.role, password, approval)
         )
-        return {"user": name}
+        return {"user": user.name}
 
     def _disenrolled(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
@@ -365,46 +312,16 @@ class UserAccounts(AdminPlans):
         with self._opened(step) as console:
             return next((user for user in console.users() if user.name == name), None)
 
-    def _new_password(self, step: Step) -> Wait[Secret]:
-        """The password that a step sets; a generated one is saved first."""
-        user = RoleInputs.of(step.inputs)
-        return self.use(Passwords).provided(user.sink, user.name, pending=bool(user.rotate))
-
-    def _promote(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        user = RoleInputs.of(step.inputs)
-        storage = self.use(Passwords).storage(user.sink, user.name)
-        yield f"writing {storage.says}"
-        storage.promote()
-        self.connection.passwords.forget()
-        return {}
-
-    def _placed(self, step: Step, sink: str) -> Step:
+    def _placed(self, step: Step, sink: str, cluster: Cluster) -> Step:
         """The step with the place of the password that it sets, if it sets one and that is not typed."""
         if step.action not in _SETTING or {"current", "rotate"} & step.inputs.keys():
             return step
         user, passwords = RoleInputs.of(step.inputs), self.use(Passwords)
-        if not (place := passwords.place(user.name, sink)):
+        if not (place := passwords.place(user.name, sink, cluster)):
             return step
-        how = "the password in" if passwords.has(place, user.name) else "a new password, saved first in"
+        how = "the password in" if passwords.has(place, user.name, cluster) else "a new password, saved first in"
         says = f"{step.says}, with {how} {passwords.says(place, user.name)}"
         return replace(step, says=says, inputs={**step.inputs, "sink": place})
-
-    def _rotating(self, access: AdminAccess, user: HsmUser, place: str) -> tuple[Step, ...]:
-        """Steps that replace the password in a place, which keeps the old one until the HSMs have the new one."""
-        storage = self.use(Passwords).storage(place, user.name)
-        inputs = RoleInputs(name=user.name, role=_role(user), sink=place, rotate="yes")
-        how = f"with a new password, saved first in {storage.pending().says}"
-        *setting, check = _password_steps(access, user)
-        rotating = (
-            replace(step, says=f"{step.says}, {how}", inputs={**step.inputs, **inputs.stored()}) for step in setting
-        )
-        says = f"replace the old password in {storage.says}"
-        return *rotating, access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs), check
-
-
-def _setting_uses(step: Step, found: StepResults) -> Uses:
-    admin, place = admin_uses(step, found), place_uses(step.inputs.get("sink", ""))
-    return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.errors import translated
@@ -22,23 +24,31 @@ _KEY = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
 _KEY_DENIED = re.compile(r"Access to KMS|perform: kms:|Service: (AWSKMS|Kms)")
 """A refusal by the KMS key has the same error code as one by IAM; only AWS's message tells them apart."""
 _KEY_FIX = "allow kms:Decrypt on its KMS key, and kms:GenerateDataKey and kms:Encrypt to save; check the key policy too"
+_LABELS_FIX = "a secret has at most 20 labels: remove a label replaced-TIME that is older than every backup"
 
 
 class AwsPassword:
     """One user's password in a secret or a parameter, which is named by its name or ARN."""
 
-    def __init__(self, aws: Aws, source: Source, user: str, *, pending: bool = False) -> None:
-        """With `pending` it is the user's next password; `user` is empty for a token without users."""
-        self._aws, self._source, self._user, self._pending = aws, source, user, pending
+    def __init__(self, aws: Aws, source: Source, user: str, *, suffix: str = "") -> None:
+        """`user` is empty for a token without users.
+
+        A suffix means a password beside the current one: a parameter with a longer name, or a version of the secret.
+        """
+        self._aws = aws
+        self._source = source
+        self._user = user
+        self._suffix = suffix
+        self._pending = suffix == PENDING_SUFFIX
         self._is_parameter = source.kind is SourceKind.PARAMETER
-        self._name = source.aws_name + (PENDING_SUFFIX if pending and self._is_parameter else "")
+        self._name = source.aws_name + (suffix if self._is_parameter else "")
 
     @property
     def says(self) -> str:
         """The place, for messages."""
         if self._is_parameter:
             return f"parameter {self._name}"
-        return f"secret {self._name}" + (f" ({PENDING})" if self._pending else "")
+        return f"secret {self._name}" + (f" ({self._stage})" if self._suffix else "")
 
     @property
     def word(self) -> str:
@@ -83,13 +93,11 @@ class AwsPassword:
             Denied: IAM or KMS refused.
         """
         self.check_free()
-        value = self._document(secret)
-        if self._is_parameter:
-            self._call(
-                "PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=self._pending
-            )
-        elif self._pending:
-            self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[PENDING])
+        value = with_password(None, self._user, secret, self._source.json_field)
+        if self._suffix:
+            self.replace(secret)
+        elif self._is_parameter:
+            self._call("PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=False)
         elif self._name.startswith("arn:") or not self._call("CreateSecret", Name=self._name, SecretString=value):
             self.check_free()
             if not self._call("PutSecretValue", SecretId=self._name, SecretString=value):
@@ -97,27 +105,74 @@ class AwsPassword:
 
     def pending(self) -> AwsPassword:
         """Where the user's next password is kept until it is set."""
-        return AwsPassword(self._aws, self._source, self._user, pending=True)
+        return self.copy(PENDING_SUFFIX)
 
-    def promote(self) -> None:
-        """Make the pending password the current one, if there is one. AWS keeps the old one as an earlier version."""
-        pending = self.pending()
-        if (value := pending._value()) is None:
-            return
+    def replace(self, secret: Secret) -> None:
+        """Store the password in the format of the current one, which applications read, and under its KMS key."""
+        value = with_password(self._current._value(), self._user, secret, self._source.json_field)
         if self._is_parameter:
-            self._call("PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=True)
-            self._call("DeleteParameter", Name=pending._name_to_write())
-            return
-        if value != self._value():
-            self._call("PutSecretValue", SecretId=self._name, SecretString=value)
-        if version := self._call("GetSecretValue", SecretId=self._name, VersionStage=PENDING):
-            label = {"VersionStage": PENDING, "RemoveFromVersionId": version["VersionId"]}
+            self._put_parameter(value, overwrite=True)
+        else:
+            self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[self._stage])
+
+    def replacement_warnings(self) -> tuple[str, ...]:
+        """A warning if IAM hides the KMS key of a parameter."""
+        if not self._is_parameter or self._description() is not None:
+            return ()
+        return (
+            f"could not read the KMS key of {self.says}, so the new password is encrypted with aws/ssm, which every "
+            "principal of the account may use; allow ssm:GetParameterHistory to keep the key",
+        )
+
+    def discard(self) -> None:
+        """Delete the pending parameter, or take the label off the pending version."""
+        if self._is_parameter:
+            self._call("DeleteParameter", Name=self._name_to_write())
+        elif version := self._version():
+            label = {"VersionStage": self._stage, "RemoveFromVersionId": version["VersionId"]}
             self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
-    def _document(self, password: Secret) -> str:
-        """The value to store; a pending password has the shape of the current one, which applications read."""
-        old = self._current._value() if self._pending else None
-        return with_password(old, self._user, password, self._source.json_field)
+    def copy(self, suffix: str) -> AwsPassword:
+        """The parameter beside this one, or a labelled version of the secret."""
+        return AwsPassword(self._aws, self._source, self._user, suffix=self._suffix + suffix)
+
+    def keep(self, suffix: str) -> None:
+        """Copy the parameter, or label the version: Secrets Manager deletes versions without a label."""
+        copy = self.copy(suffix)
+        if self._is_parameter:
+            if value := self._value():
+                copy._put_parameter(value, overwrite=False)
+        elif version := self._version():
+            label = {"VersionStage": copy._stage, "MoveToVersionId": version["VersionId"]}
+            self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
+
+    def _put_parameter(self, value: str, *, overwrite: bool) -> None:
+        """Without KeyId AWS encrypts with aws/ssm, also when it overwrites; an advanced parameter must stay one."""
+        description = self._current._description() or {}
+        request = {"Name": self._name_to_write(), "Value": value, "Type": "SecureString", "Overwrite": overwrite}
+        if description.get("KeyId"):
+            request["KeyId"] = description["KeyId"]
+        if description.get("Tier") == "Advanced":
+            request["Tier"] = "Advanced"
+        self._call("PutParameter", **request)
+
+    def _description(self) -> dict[str, Any] | None:
+        """The KMS key and tier of the parameter, which GetParameter does not tell; None if IAM hides them."""
+        name = self._name_to_write()
+        with suppress(Denied):
+            versions = self._pages("GetParameterHistory", Name=name, MaxResults=50)
+            return max(versions, key=lambda version: version["Version"], default={})
+        with suppress(Denied):
+            filters = [{"Key": "Name", "Option": "Equals", "Values": [name]}]
+            return next(self._pages("DescribeParameters", ParameterFilters=filters), None)
+        return None
+
+    def _pages(self, operation: str, **request: object) -> Iterator[dict[str, Any]]:
+        while page := self._call(operation, **request):
+            yield from page["Parameters"]
+            if not page.get("NextToken"):
+                return
+            request["NextToken"] = page["NextToken"]
 
     def _name_to_write(self) -> str:
         """The name of the parameter: AWS reads one by its ARN, but writes and deletes only by name.
@@ -138,8 +193,18 @@ class AwsPassword:
         if self._is_parameter:
             found = self._call("GetParameter", Name=self._name, WithDecryption=True)
             return str(found["Parameter"]["Value"]) if found else None
-        found = self._call("GetSecretValue", SecretId=self._name, VersionStage=PENDING if self._pending else CURRENT)
-        return str(found.get("SecretString", "")) if found else None
+        version = self._version()
+        return str(version.get("SecretString", "")) if version else None
+
+    def _version(self) -> Any:  # noqa: ANN401 - boto3's answer
+        return self._call("GetSecretValue", SecretId=self._name, VersionStage=self._stage)
+
+    @property
+    def _stage(self) -> str:
+        """The staging label of the secret's version."""
+        if self._pending:
+            return PENDING
+        return self._suffix.lstrip(".") or CURRENT
 
     @property
     def _current(self) -> AwsPassword:
@@ -165,6 +230,8 @@ class AwsPassword:
                     return None
                 if code in _KEY or _KEY_DENIED.search(why):
                     raise Denied(self.says, why, _KEY_FIX) from error
+                if code == "LimitExceededException" and operation == "UpdateSecretVersionStage":
+                    raise Conflict(self.says, why, _LABELS_FIX) from error
                 if code in _REFUSED:
                     raise Conflict(self.says, why, "check its name, and that it is not being deleted") from error
                 raise

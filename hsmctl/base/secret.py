@@ -152,6 +152,8 @@ _IN_AWS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER)
 _READ_ONCE = (SourceKind.PROMPT, SourceKind.FD)
 PENDING_SUFFIX = ".pending"
 """Appended to the name of a parameter or file for a new password that is not set on the HSMs yet."""
+REPLACED_SUFFIX = ".replaced-"
+"""Appended with the time for the copy of a password that was replaced."""
 
 
 @dataclass(frozen=True, slots=True)

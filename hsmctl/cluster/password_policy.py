@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from hsmctl.base.secret import PENDING_SUFFIX, Source, SourceKind
+from hsmctl.base.secret import PENDING_SUFFIX, REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement
@@ -42,12 +42,17 @@ def password_statements(
 
     secret, parameter, written = SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, [*saved, *named]
     pending = arns(parameter, written, PENDING_SUFFIX)
+    copies = (
+        *arns(parameter, written, f"{REPLACED_SUFFIX}*"),
+        *arns(parameter, written, f"{PENDING_SUFFIX}{REPLACED_SUFFIX}*"),
+    )
     for sid, actions, resources in (
         ("SecretsRead", _SECRET_READ, arns(secret, read)),
         ("SecretsSave", _SECRET_WRITE, arns(secret, written)),
         ("ParametersRead", _PARAMETER_READ, arns(parameter, read)),
-        ("ParametersSave", ("ssm:PutParameter",), arns(parameter, written)),
+        ("ParametersSave", ("ssm:GetParameterHistory", "ssm:PutParameter"), arns(parameter, written)),
         ("ParametersPending", ("ssm:DeleteParameter", *_PARAMETER_READ, "ssm:PutParameter"), pending),
+        ("ParametersReplaced", (*_PARAMETER_READ, "ssm:PutParameter"), copies),
     ):
         if resources:
             yield Statement(sid=sid, actions=actions, resources=resources)

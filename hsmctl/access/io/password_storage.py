@@ -11,6 +11,7 @@ from typing import Protocol
 
 from hsmctl.base.errors import Conflict, Denied, UsageError, explained
 from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
+from hsmctl.base.private_files import write_atomically
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, keyring_password, read_secret
 from hsmctl.change.rules.uses import absolute
 
@@ -49,8 +50,24 @@ class PasswordStorage(Protocol):
         """Where the user's next password is kept until it is set on the HSMs."""
         ...
 
-    def promote(self) -> None:
-        """Replace the password by the pending one, if there is one."""
+    def replace(self, secret: Secret) -> None:
+        """Store the secret instead of what is there, in the same format and with the same protection."""
+        ...
+
+    def replacement_warnings(self) -> tuple[str, ...]:
+        """What `replace` may be unable to preserve."""
+        ...
+
+    def discard(self) -> None:
+        """Remove a pending password, if there is one."""
+        ...
+
+    def copy(self, suffix: str) -> PasswordStorage:
+        """Where `keep` puts its copy."""
+        ...
+
+    def keep(self, suffix: str) -> None:
+        """Copy the password within the same store, where `replace` does not touch it."""
         ...
 
 
@@ -75,7 +92,7 @@ def password_storage(word: str) -> PasswordStorage:
 
 
 class PasswordFile:
-    """A new file with mode 0600; an existing file is never overwritten."""
+    """A file with mode 0600."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -117,12 +134,30 @@ class PasswordFile:
 
     def pending(self) -> PasswordFile:
         """The file beside this one for the next password."""
-        return PasswordFile(Path(f"{self._path}{PENDING_SUFFIX}"))
+        return self.copy(PENDING_SUFFIX)
 
-    def promote(self) -> None:
-        """Replace the file by the pending one, if there is one."""
-        with explained(self._path, "written"), suppress(FileNotFoundError):
-            Path(f"{self._path}{PENDING_SUFFIX}").replace(self._path)
+    def replace(self, secret: Secret) -> None:
+        """Replace the file atomically."""
+        with explained(self._path, "written"):
+            write_atomically(self._path, secret.reveal().encode() + b"\n", 0o600)
+
+    def replacement_warnings(self) -> tuple[str, ...]:
+        """None: the file stays private."""
+        return ()
+
+    def discard(self) -> None:
+        """Delete the file."""
+        with explained(self._path, "written"):
+            self._path.unlink(missing_ok=True)
+
+    def copy(self, suffix: str) -> PasswordFile:
+        """The file beside this one."""
+        return PasswordFile(Path(f"{self._path}{suffix}"))
+
+    def keep(self, suffix: str) -> None:
+        """Copy the password to a new file."""
+        if password := self.read():
+            self.copy(suffix).put(password)
 
     def _is_empty(self) -> bool:
         with suppress(OSError):
@@ -162,24 +197,40 @@ class PasswordKeyring:
             Conflict: the entry exists.
             Denied: the keyring is not encrypted, or refuses.
         """
-        import keyring
-
         self.check_free()
-        with self._unlocked():
-            keyring.set_password(self._service, self._user, secret.reveal())
+        self.replace(secret)
 
     def pending(self) -> PasswordKeyring:
         """The entry beside this one for the next password."""
-        return PasswordKeyring(self._service, self._user + PENDING_SUFFIX)
+        return self.copy(PENDING_SUFFIX)
 
-    def promote(self) -> None:
-        """Replace the entry by the pending one, if there is one."""
+    def replace(self, secret: Secret) -> None:
+        """Overwrite the entry."""
         import keyring
 
-        if (password := self.pending().read()) is not None:
+        with self._unlocked():
+            keyring.set_password(self._service, self._user, secret.reveal())
+
+    def replacement_warnings(self) -> tuple[str, ...]:
+        """None: the entry stays in its keyring."""
+        return ()
+
+    def discard(self) -> None:
+        """Delete the entry."""
+        import keyring
+
+        if self.read() is not None:
             with self._unlocked():
-                keyring.set_password(self._service, self._user, password.reveal())
-                keyring.delete_password(self._service, self._user + PENDING_SUFFIX)
+                keyring.delete_password(self._service, self._user)
+
+    def copy(self, suffix: str) -> PasswordKeyring:
+        """The entry beside this one."""
+        return PasswordKeyring(self._service, self._user + suffix)
+
+    def keep(self, suffix: str) -> None:
+        """Copy the password to a new entry."""
+        if password := self.read():
+            self.copy(suffix).put(password)
 
     @contextmanager
     def _unlocked(self) -> Iterator[None]:

@@ -100,6 +100,20 @@ class FileBreaker:
         with self._files_lock():
             self._write(tuple(each for each in self.refused() if each not in logins))
 
+    def has_refused(self, cluster_id: str, login: Login) -> bool:
+        """Whether the cluster has refused this password of the user."""
+        return bool(self._refusals_of(cluster_id, login))
+
+    def forget(self, cluster_id: str, login: Login) -> None:
+        """Allow a password again that hsmctl has made the user's since it was refused."""
+        if refusals := self._refusals_of(cluster_id, login):
+            self.reset(refusals)
+
+    def _refusals_of(self, cluster_id: str, login: Login) -> list[RefusedLogin]:
+        whose = (cluster_id, login.user.lower())
+        refusals = [known for known in self.refused() if (known.cluster_or_token, known.user.lower()) == whose]
+        return [known for known in refusals if known.fingerprint == login.password.fingerprint(self._key)]
+
     @cached_property
     def _key(self) -> bytes:
         """The key of the fingerprints, created on first use. Without it, the file reveals nothing about a PIN.

@@ -16,6 +16,10 @@ class MemorySecrets:
         self.secrets: dict[str, dict[str, str]] = {}
         """The values of each secret by stage; a value is also the id of its version."""
         self.parameters: dict[str, str] = {}
+        self.keys: dict[str, str] = {}
+        """The KMS key of each parameter."""
+        self.denied: set[str] = set()
+        """The operations that IAM refuses, among those that tell a parameter's key."""
         self.error: str | None = None
         self.lag = 0
         """How many reads do not show what was just stored."""
@@ -39,7 +43,12 @@ class MemorySecrets:
 
     def update_secret_version_stage(self, **request: str) -> dict[str, str]:
         stages = self.secrets[request["SecretId"]]
-        assert stages.pop(request["VersionStage"]) == request["RemoveFromVersionId"]
+        if "RemoveFromVersionId" in request:
+            assert stages.pop(request["VersionStage"]) == request["RemoveFromVersionId"]
+        elif len(stages) >= 20:
+            raise refusal("LimitExceededException")
+        else:
+            stages[request["VersionStage"]] = request["MoveToVersionId"]
         return {"Name": request["SecretId"]}
 
     def get_parameter(self, **request: str) -> dict[str, dict[str, str]]:
@@ -50,10 +59,25 @@ class MemorySecrets:
         if request["Name"] in self.parameters and not request.get("Overwrite"):
             raise refusal("ParameterAlreadyExists")
         self.parameters[request["Name"]], self._hidden = request["Value"], self.lag
+        self.keys[request["Name"]] = request.get("KeyId", "alias/aws/ssm")
         return {"Version": 1}
 
+    def get_parameter_history(self, **request) -> dict:
+        if "GetParameterHistory" in self.denied:
+            raise refusal("AccessDeniedException")
+        if "NextToken" not in request:
+            return {"Parameters": [{"Version": 1, "KeyId": "alias/earlier"}], "NextToken": "2"}
+        return {"Parameters": [{"Version": 2, "KeyId": self.keys.get(request["Name"], "alias/aws/ssm")}]}
+
+    def describe_parameters(self, **request) -> dict:
+        if "DescribeParameters" in self.denied:
+            raise refusal("AccessDeniedException")
+        (name,) = request["ParameterFilters"][0]["Values"]
+        return {"Parameters": [{"KeyId": self.keys.get(name, "alias/aws/ssm")}]}
+
     def delete_parameter(self, **request: str) -> None:
-        del self.parameters[request["Name"]]
+        if self.parameters.pop(request["Name"], None) is None:
+            raise refusal("ParameterNotFound")
 
     def _shown(self, value: str | None, missing: str) -> str:
         self._hidden -= 1

@@ -1,0 +1,303 @@
+"""The steps that change a user's password, and what they do to the place where it is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.admins import Admins
+from hsmctl.access.io.password_storage import PasswordStorage
+from hsmctl.access.password_rotation import FINGERPRINT, PasswordRotation, dated_suffix, fingerprint
+from hsmctl.access.password_sharing import PasswordSharing
+from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
+from hsmctl.access.user_inputs import RoleInputs
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused
+from hsmctl.base.polling import Wait
+from hsmctl.base.secret import Secret, Source
+from hsmctl.base.text_format import shell_word
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.change_preconditions import admin_uses
+from hsmctl.cluster.replaced_passwords import OldPassword, source_text
+from hsmctl.connection import Service, is_stored
+from hsmctl.host.approval import AdminAccess, Approval
+from hsmctl.host.rules.quorum import QuorumTopic
+from hsmctl.host.rules.user import HsmUser, Role
+from hsmctl.token.login import Login
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+_KEPT_IN = "old_password_kept_in"
+"""The result of a step that has copied the old password."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RotationInputs(RoleInputs):
+    """A user whose stored password is replaced."""
+
+    copy_suffix: str = ""
+    """The suffix for a copy of the old password; earlier versions stored none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PasswordPlan:
+    """The part of a plan that changes a password."""
+
+    steps: tuple[Step, ...]
+    preconditions: tuple[Precondition, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+class PasswordChanges(Service):
+    """Plans and runs the change of a password."""
+
+    def plan(
+        self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting: tuple[Step, ...], sink: str
+    ) -> PasswordPlan:
+        """The steps that set the password, with what comes before and after them."""
+        passwords = self.use(Passwords)
+        place = passwords.place(user.name, sink, cluster)
+        if not sink and place not in ("", FROM_CONTEXT) and passwords.storage(place, user.name).read() is not None:
+            return self._plan_rotation(cluster, access, RoleInputs.of(setting[0].inputs), setting, place)
+        return self._plan_given(cluster, access, user, setting, place)
+
+    def runners(self) -> Mapping[str, Runner]:
+        """How the steps are run."""
+        return {
+            AccessAction.CHECK_PASSWORD: Runner(self._check_differs, uses=setting_uses),
+            AccessAction.KEEP_PASSWORD: Runner(self._keep, uses=setting_uses),
+            AccessAction.STAGE_PASSWORD: Runner(self._stage, uses=setting_uses),
+            # Only a login shows whether the new password is set; setting it again is harmless.
+            AccessAction.CHANGE_PASSWORD: Runner(self._change, _repeat, retry=self._change_again, uses=setting_uses),
+            AccessAction.PROMOTE_PASSWORD: Runner(
+                self._promote, _repeat, retry=self._promote_again, uses=setting_uses, upgrade=_with_copy_suffix
+            ),
+        }
+
+    def new_password(self, step: Step, found: StepResults) -> Wait[Secret]:
+        """The password that a step sets; a generated one is saved first."""
+        user = RoleInputs.of(step.inputs)
+        if user.rotate and FINGERPRINT in found:
+            return (yield from self.use(PasswordRotation).staged(self._storage(step), found[FINGERPRINT]))
+        # In the plans of earlier versions, the step that sets a pending password also saves it.
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
+        return (yield from self.use(Passwords).provided(user.sink, user.name, cluster_id, pending=bool(user.rotate)))
+
+    def _plan_rotation(
+        self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting: tuple[Step, ...], place: str
+    ) -> PasswordPlan:
+        """Replace the password in a place, which keeps the old one until the HSMs have the new one."""
+        rotation = self.use(PasswordRotation)
+        sharing = self.use(PasswordSharing)
+        storage = self.use(Passwords).storage(place, user.name)
+        pending = storage.pending()
+        suffix = rotation.copy_suffix(storage)
+        inputs = RotationInputs(name=user.name, role=user.role, sink=place, rotate="yes", copy_suffix=suffix)
+        setting_inputs = inputs.stored()
+        steps = []
+        if sharing.needs_copy(cluster, user.name, user.role, place):
+            kept_in = storage.copy(suffix).says
+            says = f"copy the old password to {kept_in}, for backups and other clusters"
+            steps.append(access.step(AccessAction.KEEP_PASSWORD, says, Effect.WAIT, inputs))
+            setting_inputs.update(self._old_password(cluster, user.name, kept_in).stored())
+        says = f"save a new password in {pending.says}"
+        steps.append(access.step(AccessAction.STAGE_PASSWORD, says, Effect.WAIT, inputs))
+        steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting]
+        says = f"replace the old password in {storage.says}"
+        steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
+        warnings = list(storage.replacement_warnings())
+        if rotation.has_stale(storage):
+            warnings.append(f"{pending.says} holds a password from before this change, which is not used")
+        sole_use = sharing.sole_use(cluster, user.name, place)
+        return PasswordPlan(steps=tuple(steps), preconditions=(sole_use,), warnings=tuple(warnings))
+
+    def _plan_given(
+        self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting: tuple[Step, ...], place: str
+    ) -> PasswordPlan:
+        """Set the password in a place, a new one if that is empty, or a typed one; nothing stored is replaced."""
+        passwords = self.use(Passwords)
+        role = RoleInputs.of(setting[0].inputs).role
+        warnings = []
+        usual_place = passwords.place_of(self._usual_source(cluster, user.name), user.name)
+        if usual_place not in ("", place):
+            warnings.append(f"the context still reads the old password from {passwords.says(usual_place, user.name)}")
+            old = self._old_password(cluster, user.name).stored()
+            setting = tuple(replace(step, inputs={**step.inputs, **old}) for step in setting)
+        if not place or not passwords.has(place, user.name, cluster):
+            return PasswordPlan(steps=setting, warnings=tuple(warnings))
+        where = passwords.says(place, user.name)
+        says = f"check that the password in {where} is not the current one"
+        if not _is_own(access, user.name):
+            if not self._may_be_current(cluster, user.name, place):
+                return PasswordPlan(steps=setting, warnings=tuple(warnings))
+            if user.mfa or not user.sound:
+                warnings.append(f"the password in {where} may be the current one; {user.name} cannot log in to test it")
+                return PasswordPlan(steps=setting, warnings=tuple(warnings))
+            says += f", with one login of {user.name}"
+        inputs = RoleInputs(name=user.name, role=role, sink=place)
+        check = access.step(AccessAction.CHECK_PASSWORD, says, Effect.WAIT, inputs)
+        return PasswordPlan(steps=(check, *setting), warnings=tuple(warnings))
+
+    def _usual_source(self, cluster: Cluster, name: str) -> Source | None:
+        """Where the context reads a user's password, for changes or for keys."""
+        context = self.connection.context_of(cluster)
+        source = context.password_source(name)
+        if source is None and context.user.lower() == name:
+            return context.password
+        return source
+
+    def _old_password(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
+        old_source = source_text(self._usual_source(cluster, name))
+        return OldPassword(cluster_id=cluster.cluster_id, name=name, old_source=old_source, kept_in=kept_in)
+
+    def _may_be_current(self, cluster: Cluster, name: str, place: str) -> bool:
+        """Whether a password was set from this place before, or the context logs in with the one that is there."""
+        passwords = self.use(Passwords)
+        if passwords.operations_that_set(place):
+            return True
+        if is_stored(self._usual_source(cluster, name)):
+            with suppress(HsmctlError):
+                return passwords.saved(FROM_CONTEXT, name, cluster) == passwords.saved(place, name, cluster)
+        return False
+
+    def _check_differs(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Refuse to set the password that the user has. The change resets the count of failed logins."""
+        user = RoleInputs.of(step.inputs)
+        access = AdminAccess.of(step.inputs)
+        passwords = self.use(Passwords)
+        password = passwords.saved(user.sink, user.name, access.cluster_id)
+        if _is_own(access, user.name):
+            is_current = password == self.use(Admins).password(access)
+        else:
+            yield f"testing the login of {user.name}"
+            is_current = self._is_accepted(access, Login(user.name, password), user.role)
+        if is_current:
+            raise Conflict(
+                f"the password of {user.name} was not changed",
+                f"{passwords.says(user.sink, user.name)} holds the current one",
+                "put a new password there, or give --sink an empty place",
+            )
+        return {}
+
+    def _is_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
+        if self.connection.breaker.has_refused(access.cluster_id, login):
+            return False
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            try:
+                with console.login(login, role):
+                    return True
+            except PinRefused:
+                return False
+
+    def _keep(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        storage = self._storage(step)
+        suffix = RotationInputs.of(step.inputs).copy_suffix
+        yield from self.use(PasswordRotation).keep(storage, suffix)
+        return {_KEPT_IN: storage.copy(suffix).says}
+
+    def _stage(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        password = yield from self.use(PasswordRotation).stage(self._storage(step), keep_stale=_KEPT_IN in found)
+        return {FINGERPRINT: fingerprint(password)}
+
+    def _change(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        password = yield from self.new_password(step, found)
+        return (yield from self._set(step, password))
+
+    def _change_again(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        """An admin who changes its own password may have the new one already, so that one is tried first.
+
+        Raises:
+            Denied: neither password is accepted.
+        """
+        user = RoleInputs.of(step.inputs)
+        access = AdminAccess.of(step.inputs)
+        password = yield from self.new_password(step, found)
+        if not _is_own(access, user.name):
+            return (yield from self._set(step, password))
+        if not self.connection.breaker.has_refused(access.cluster_id, Login(access.admin, password)):
+            with suppress(PinRefused):
+                return (yield from self._set(step, password, log_in_with=password))
+        yield "the new password was rejected; logging in with the old one"
+        try:
+            return (yield from self._set(step, password))
+        except PinRefused as error:
+            why = "both the old and the new password were rejected; the change may have reached only some HSMs"
+            if user.sink:
+                why += f". The new one is in {self._new_place(step)}"
+            fix = f"abandon the operation, then: hsmctl user change-password {shell_word(user.name)} --admin OTHER"
+            raise Denied(f"user {user.name}", why, fix) from error
+
+    def _set(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
+        user = RoleInputs.of(step.inputs)
+        access = AdminAccess.of(step.inputs)
+        breaker = self.connection.breaker
+
+        def change(session: CliSession, approval: Approval | None) -> None:
+            if _is_own(access, user.name):  # if the answer is lost, the new password must be tried again
+                breaker.forget(access.cluster_id, Login(access.admin, password))
+            session.change_password(user.name, user.role, password, approval)
+
+        yield from self.use(Admins).act(step, QuorumTopic.USER, change, password=log_in_with)
+        breaker.forget(access.cluster_id, Login(user.name, password))
+        return {"user": user.name}
+
+    def _promote(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        user = RoleInputs.of(step.inputs)
+        storage = self._storage(step)
+        if FINGERPRINT in found:
+            password = yield from self.use(PasswordRotation).staged(storage, found[FINGERPRINT])
+        else:
+            password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
+        results: StepResults = {}
+        if _KEPT_IN not in found and storage.read() not in (None, password):
+            # A clone may have been made since the plan, and earlier versions planned no copy.
+            cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
+            if self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):
+                results = yield from self._keep(step, found)
+        yield from self.use(PasswordRotation).promote(storage, password)
+        return results
+
+    def _promote_again(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        """In an operation of an earlier version, only the absence of a pending password shows that it is done."""
+        storage = self._storage(step)
+        if FINGERPRINT not in found and storage.pending().read() is None:
+            storage.pending().discard()
+            return {}
+        return (yield from self._promote(step, found))
+
+    def _storage(self, step: Step) -> PasswordStorage:
+        user = RoleInputs.of(step.inputs)
+        return self.use(Passwords).storage(user.sink, user.name)
+
+    def _new_place(self, step: Step) -> str:
+        user = RoleInputs.of(step.inputs)
+        if user.rotate:
+            return self._storage(step).pending().says
+        return self.use(Passwords).says(user.sink, user.name)
+
+
+def setting_uses(step: Step, found: StepResults) -> Uses:
+    """What a step uses in which an admin sets a password."""
+    admin = admin_uses(step, found)
+    place = place_uses(step.inputs.get("sink", ""))
+    return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
+
+
+def _is_own(access: AdminAccess, name: str) -> bool:
+    """Whether the admin who logs in is the user whose password changes."""
+    return access.admin.lower() == name.lower()
+
+
+def _repeat(_: Step, __: StepResults) -> None:
+    """The look for a step that can be repeated without harm."""
+
+
+def _with_copy_suffix(step: Step, plan: Plan) -> Step:
+    return replace(step, inputs={"copy_suffix": dated_suffix(plan.made_at), **step.inputs})

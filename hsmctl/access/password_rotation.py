@@ -1,0 +1,128 @@
+"""Replaces a stored password: the new one is pending beside it until the HSMs have it, and the old one can be kept.
+
+A pending password belongs to the operation that saved it, which knows its fingerprint. Any other is never set: it may
+be an earlier password that has leaked.
+"""
+
+from __future__ import annotations
+
+import secrets
+from datetime import datetime
+
+from hsmctl.access.io.password_storage import PasswordStorage
+from hsmctl.access.passwords import Passwords, new_password
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.polling import Wait
+from hsmctl.base.secret import REPLACED_SUFFIX, Secret
+from hsmctl.change.rules.operation import OperationState
+from hsmctl.connection import Service
+
+FINGERPRINT = "new_password_fingerprint"
+"""The result of the step that saves a pending password."""
+_FINGERPRINT_KEY = b"hsmctl pending password"
+
+
+class PasswordRotation(Service):
+    """The moves of a password within its store. Each can be repeated, and ends when the store shows it."""
+
+    def copy_suffix(self, storage: PasswordStorage) -> str:
+        """The suffix for a copy of the stored password: that of a copy which a refused change left, else a new one."""
+        for operation in self.connection.operations.all():
+            if operation.state is not OperationState.REFUSED:
+                continue
+            inputs = operation.plan.steps[0].inputs if operation.plan.steps else {}
+            suffix = inputs.get("copy_suffix")
+            if suffix and inputs.get("sink") == storage.word and storage.copy(suffix).read() == storage.read():
+                return suffix
+        return self.new_suffix()
+
+    def new_suffix(self) -> str:
+        """A suffix that no copy has."""
+        return f"{dated_suffix(self.clock.now())}-{secrets.token_hex(2)}"
+
+    def keep(self, storage: PasswordStorage, suffix: str) -> Wait[None]:
+        """Copy a password within its store, if there is one.
+
+        Raises:
+            Conflict: the copy exists with another password.
+        """
+        password = storage.read()
+        if password is None:
+            return
+        copy = storage.copy(suffix)
+        if copy.read() == password:
+            return
+        copy.check_free()
+        yield f"writing {copy.says}"
+        storage.keep(suffix)
+        yield from self._shown(copy, password)
+
+    def stage(self, storage: PasswordStorage, *, keep_stale: bool) -> Wait[Secret]:
+        """Save a new password as the pending one; with `keep_stale`, one that may be set somewhere is copied first."""
+        pending = storage.pending()
+        if keep_stale and self.has_stale(storage):
+            yield from self.keep(pending, self.new_suffix())
+        password = new_password()
+        yield f"writing {pending.says}"
+        pending.replace(password)
+        yield from self._shown(pending, password)
+        return password
+
+    def has_stale(self, storage: PasswordStorage) -> bool:
+        """Whether a password is pending, other than one that is known never to have been set."""
+        password = storage.pending().read()
+        if password is None:
+            return False
+        operations = self.connection.operations.all()
+        refused = (operation for operation in operations if operation.state is OperationState.REFUSED)
+        return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused)
+
+    def staged(self, storage: PasswordStorage, expected: str) -> Wait[Secret]:
+        """The password with this fingerprint: pending, or already in place.
+
+        Raises:
+            Conflict: another password is pending.
+            Unreachable: the store does not show it.
+        """
+        pending = storage.pending()
+
+        def read_own() -> Secret | None:
+            for place in (pending, storage):
+                password = place.read()
+                if password is not None and fingerprint(password) == expected:
+                    return password
+            return None
+
+        try:
+            return (yield from self.use(Passwords).visible(pending, read_own))
+        except Unreachable as error:
+            if pending.read() is None:
+                raise
+            why = "it no longer holds the password that this operation saved"
+            raise Conflict(pending.says, why, "abandon the operation, and change the password again") from error
+
+    def promote(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
+        """Replace the stored password by the pending one, which is removed once the store shows that."""
+        if storage.read() != password:
+            yield f"writing {storage.says}"
+            storage.replace(password)
+            yield from self._shown(storage, password)
+        if storage.pending().read() in (None, password):
+            storage.pending().discard()
+        self.connection.passwords.forget()
+
+    def _shown(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
+        def read_new() -> Secret | None:
+            return password if storage.read() == password else None
+
+        yield from self.use(Passwords).visible(storage, read_new)
+
+
+def fingerprint(password: Secret) -> str:
+    """Identifies a generated password in the journal; 142 random bits cannot be guessed from it."""
+    return password.fingerprint(_FINGERPRINT_KEY)[:16]
+
+
+def dated_suffix(moment: datetime) -> str:
+    """The suffix of a copy that is made at this time, in UTC."""
+    return f"{REPLACED_SUFFIX}{moment:%Y%m%dT%H%M%SZ}"

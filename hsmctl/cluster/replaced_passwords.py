@@ -1,0 +1,74 @@
+"""Where the passwords are that a backup still has, after they were changed on its cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Backup
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.connection import Service
+from hsmctl.host.rules.user import ADMIN_NAME
+
+
+@dataclass(frozen=True, kw_only=True)
+class OldPassword(Inputs):
+    """The inputs of a step that changes a password, which say where the old one stays."""
+
+    cluster_id: str
+    name: str
+    old_source: str = ""
+    """Where the context read the old password, as `source_text` writes it; empty if it is not kept."""
+    kept_in: str = ""
+    """Where its copy is; empty if the source was not overwritten."""
+
+
+class ReplacedPasswords(Service):
+    """Finds old passwords by the changes in the journal."""
+
+    def of_backup(self, backup: Backup) -> Iterator[str]:
+        """For each user, a sentence about where the password is that a cluster restored from the backup has."""
+        cluster_id = backup.source_cluster or backup.cluster_id
+        changes = self._changes_since(backup)
+        sources: dict[str, str] = {}
+        for change in changes:
+            if change.cluster_id == cluster_id:
+                sources.setdefault(change.name, change.old_source)
+        if admin_source := self._admin_source(cluster_id):
+            sources.setdefault(ADMIN_NAME, admin_source)
+        for name, source in sources.items():
+            copies = [change.kept_in for change in changes if change.old_source == source and change.kept_in]
+            if copies:
+                yield f"the password of {name} was changed after the backup; the one that it restores is in {copies[0]}"
+            else:
+                yield (
+                    f"the password of {name} at the time of the backup was in {source}; if hsmctl has replaced it "
+                    f"there since, use the first copy after that time, named {REPLACED_SUFFIX.lstrip('.')}TIME"
+                )
+
+    def _changes_since(self, backup: Backup) -> list[OldPassword]:
+        """The changes of stored passwords, on any cluster, oldest first."""
+        changes = []
+        for operation in self.connection.operations.all():
+            if backup.created is None or operation.updated_at is None or operation.updated_at < backup.created:
+                continue
+            steps = (record.step for record in operation.steps if record.changed)
+            changes += [OldPassword.of(step.inputs) for step in steps if step.inputs.get("old_source")]
+        return changes
+
+    def _admin_source(self, cluster_id: str) -> str:
+        """Where the context reads the admin's password of a cluster, which may no longer exist."""
+        if cluster_id:
+            with suppress(HsmctlError):
+                return source_text(self.connection.context_of(cluster_id).password_source(ADMIN_NAME))
+        return ""
+
+
+def source_text(source: Source | None) -> str:
+    """A store in the form of --sink; empty for a source that stores nothing, such as a prompt or a command."""
+    if source is None or source.kind in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND):
+        return ""
+    return f"{source.kind}:{'/'.join(source.where)}"
