@@ -283,16 +283,15 @@ class ClientSetups(Service):
         steps = [install_ca_step(state, path, pem) for path in state.ca_files]
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
 
-    @property
-    def _cas(self) -> CustomerCas:
+    def _cas(self, cluster: Cluster | str | None) -> CustomerCas:
         from hsmctl.cluster.io.cluster_ca import CustomerCas  # loads cryptography
 
-        return self.use(CustomerCas)
+        return CustomerCas.for_cluster(self.connection, cluster)
 
     def _ca(self, path: str, cluster: Cluster) -> str:
         """The certificate in this file or in the context's; raises Conflict if it is not the cluster's CA."""
-        pem = self._cas.own(absolute(path))
-        self._cas.ends(pem, cluster)
+        pem = self._cas(cluster).own(absolute(path))
+        self._cas(cluster).ends(pem, cluster)
         return pem
 
     def _changeable(self, host: str) -> ClientState:
@@ -364,7 +363,7 @@ class ClientSetups(Service):
     def _ends(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""
         try:
-            return self._cas.ends(pem, cluster)
+            return self._cas(cluster).ends(pem, cluster)
         except Conflict:
             return None
 
@@ -380,10 +379,11 @@ class ClientSetups(Service):
         self.connection.clients.close_file(file.host, file.path)
         return {}
 
-    def _install_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _install_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
         file = FileInputs.of(step.inputs)
         yield f"writing {file.path} on {file.host}"
-        self.connection.clients.install_ca(file.host, file.path, file.pem or self._cas.own(file.ca or ""))
+        pem = file.pem or self._cas(results.get("cluster_id")).own(file.ca or "")
+        self.connection.clients.install_ca(file.host, file.path, pem)
         return {}
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:

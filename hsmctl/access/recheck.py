@@ -53,9 +53,10 @@ class Rechecks(Service):
         known = recall(self.connection.history, cluster_id)
         wrong = {each.subject for each in known if each.says}
         wanted = {each.partition(" ")[0] for each in wrong}.intersection(subjects)
-        others = (self.context.passwords.get(user.lower()) for user in self.context.crypto_users)
-        may_log_in = (logged_in or is_stored(self.context.password)) and all(map(is_stored, others))
         try:
+            context = self.connection.context_of(cluster_id)
+            others = (context.passwords.get(user.lower()) for user in context.crypto_users)
+            may_log_in = (logged_in or is_stored(context.password)) and all(map(is_stored, others))
             again = LOGIN in subjects and may_log_in and self._last_check_was_incomplete(cluster_id, known)
             if not wanted and not again:
                 return

@@ -204,7 +204,7 @@ class Assumptions:
         return Tested(FindingLevel.OK, "Service Quotas has the quotas of clusters and HSMs")
 
     def _cli_answers(self) -> Tested:
-        if not self._connection.consoles.names():
+        if not self._connection.host_names(self._cluster):
             return _not_tested("the context has no client host", ADD_CLIENT)
         with self._connection.console.open(self._cluster.cluster_id) as console:
             serials, users = {hsm.serial for hsm in console.hsms()}, console.users()
@@ -222,9 +222,11 @@ class Assumptions:
         return Tested(FindingLevel.OK, "the lists of HSMs, users and policies are readable and complete")
 
     def _cli_version(self) -> Tested:
-        if not self._connection.consoles.names():
+        if not self._connection.host_names(self._cluster):
             return _not_tested("the context has no client host", ADD_CLIENT)
-        components = self._connection.clients.look(self._host or self._connection.consoles.names()[0]).components
+        components = self._connection.clients.look(
+            self._host or self._connection.host_names(self._cluster)[0]
+        ).components
         found = [re.search(r"\d{1,2}\.\d{1,3}\.\d{1,3}", part.version) for part in components if part.name == "cli"]
         if not found or found[0] is None:
             return _not_tested("the version of cloudhsm-cli could not be read", "hsmctl client check")
@@ -234,7 +236,7 @@ class Assumptions:
     def _cli_keys(self) -> Tested:
         if not self._host:
             return _not_tested("cloudhsm-cli did not answer; see cli-answers")
-        login = self._connection.stored_login()
+        login = self._connection.stored_login(self._cluster)
         if login is None:
             return _not_tested("the context has no crypto user with a stored password", ADD_CRYPTO_USER)
         self._login_failed = True

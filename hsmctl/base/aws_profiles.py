@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.home_paths import at_home
 
 _PROMPTING = ("mfa_serial", "credential_process")
 
@@ -55,8 +56,8 @@ def described_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
 
 def _profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
     home = Path(environ.get("HOME") or Path.home())
-    config = Path(environ.get("AWS_CONFIG_FILE") or home / ".aws/config").expanduser()
-    credentials = Path(environ.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials").expanduser()
+    config = at_home(environ.get("AWS_CONFIG_FILE") or home / ".aws/config")
+    credentials = at_home(environ.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials")
     keys, found = _sections(credentials), dict[str, dict[str, str]]()
     for name, settings in (*((_profile(each), its) for each, its in _sections(config).items()), *keys.items()):
         if name:

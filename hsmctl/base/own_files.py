@@ -9,6 +9,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.home_paths import at_home
 
 _STATE = (
     *("breaker.*", "completion.json", "history.sqlite*", "journal.jsonl*", "network-*.json", "ui.json", "ui.log"),
@@ -45,7 +46,7 @@ def _named_files(configuration: Path) -> Iterator[Path]:
     with suppress(HsmctlError):
         for text in _texts(toml_document(config_text(configuration), str(configuration))):
             with suppress(RuntimeError, ValueError):  # not a path
-                yield _real(configuration.parent / Path(text).expanduser())
+                yield _real(configuration.parent / at_home(text))
 
 
 def _texts(value: object) -> Iterator[str]:

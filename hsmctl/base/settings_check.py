@@ -16,7 +16,8 @@ from hsmctl.base.loopback import is_loopback
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings_clusters import ID_PREFIX, PLACEHOLDER, is_template
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings_values import nearest
 from hsmctl.base.text_format import shell_word
 
@@ -37,20 +38,37 @@ class SettingProblem(NamedTuple):
 def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Iterator[SettingProblem]:
     """The problems of a context, found without a request to AWS or an HSM."""
     yield from _aws(context, environ)
-    if context.customer_ca:
-        yield from _certificate("customer_ca", context.customer_ca)
+    yield from _passwords_and_ca(context)
     if context.ssh_config:
         yield from _file("ssh_config", context.ssh_config)
     for place, root in enumerate(context.hardware_roots):
         yield from _file(f"hardware_roots[{place}]", root)
-    yield from _source("password", context.password)
-    for user, source in context.passwords.items():
-        yield from _source(f"passwords.{user}", source)
+    for key, entry in context.cluster.items():
+        yield from _cluster(key, entry, context)
     hosts = [client.name for client in context.clients]
     for place, token in enumerate(context.tokens):
         yield from (found._replace(key=f"tokens[{place}].{found.key}") for found in _token(token, hosts))
     for place, client in enumerate(context.clients):
         yield from (found._replace(key=f"clients[{place}].{found.key}") for found in _client(client))
+
+
+def _passwords_and_ca(table: Context | ClusterEntry) -> Iterator[SettingProblem]:
+    """A name with `{cluster}` is not looked for: which clusters exist is not known here."""
+    if table.customer_ca and PLACEHOLDER not in str(table.customer_ca):
+        yield from _certificate("customer_ca", table.customer_ca)
+    yield from _source("password", table.password)
+    for user, source in table.passwords.items():
+        yield from _source(f"passwords.{user}", source)
+
+
+def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[SettingProblem]:
+    table = f"cluster.{key}"
+    if key.startswith(ID_PREFIX) and not _CLUSTER.fullmatch(key):
+        yield SettingProblem(table, f"{key!r} is not a cluster ID", "hsmctl cluster list")
+    elif key.startswith(ID_PREFIX) and context.clusters and key not in context.clusters:
+        yield SettingProblem(table, "the context does not include this cluster", "add it to clusters")
+    for problem in _passwords_and_ca(entry):
+        yield problem._replace(key=f"{table}.{problem.key}")
 
 
 def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
@@ -119,7 +137,7 @@ def _library(path: Path) -> Iterator[SettingProblem]:
 
 def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
     """Whether the source of a secret can be used; only files are read, and nothing is asked for or run."""
-    if source is not None and source.kind is SourceKind.FILE:
+    if source is not None and source.kind is SourceKind.FILE and not is_template(source):
         try:
             read_secret(source, lambda: Secret(""))
         except HsmctlError as error:
@@ -143,6 +161,8 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
         yield SettingProblem("user", why, "remove user, or set cluster if the library is CloudHSM's")
     if token.cluster and not _CLUSTER.fullmatch(token.cluster):
         yield SettingProblem("cluster", f"{token.cluster!r} is not a cluster ID", "hsmctl cluster list")
+    if token.password and is_template(token.password) and not token.cluster:
+        yield SettingProblem("password", f"it has {PLACEHOLDER}, but the token names no cluster", "set cluster")
     yield from _source("password", token.password)
 
 
@@ -152,6 +172,9 @@ def _client(client: ClientEntry) -> Iterator[SettingProblem]:
         yield SettingProblem("source", why, 'for example source = "10.0.1.7"')
     if client.exec and shutil.which(client.exec[0]) is None:
         yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command")
+    if PLACEHOLDER in client.host:
+        fix = "give each host an entry, and list it under clients in its cluster's table"
+        yield SettingProblem("host", f"{PLACEHOLDER} is replaced only in passwords and customer_ca", fix)
     if re.search(r"\s", client.host):
         yield SettingProblem("host", f"{client.host!r} contains whitespace", 'host = "app1.internal"')
 

@@ -21,17 +21,14 @@ _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
     """The context as it applies to one cluster; the id is empty for a cluster that has yet to be created.
 
-    The table of the id overrides the table of the name, and both override the context.
+    The table of its id applies; without one, the table of its name.
 
     Raises:
         UsageError: a setting has `{cluster}`, and the cluster has neither an id nor a plain name.
     """
     if name.startswith(ID_PREFIX):  # a tag must not select the settings of the cluster with that id
         name = ""
-    own = replace(context, cluster={}, clients=_unassigned_clients(context))
-    for key in (name, cluster_id):
-        if key in context.cluster:
-            own = _overridden(own, context.cluster[key], context.clients)
+    own = _with_table(context, context.cluster.get(cluster_id) or context.cluster.get(name) or ClusterEntry())
     if not has_placeholder(own):
         return own
     word = name if _PLAIN_NAME.fullmatch(name) else cluster_id
@@ -41,9 +38,17 @@ def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
     return filled(own, word)
 
 
-def depends_on_name(context: Context) -> bool:
-    """Whether the settings of a cluster can only be known with its Name tag."""
+def depends_on_name(context: Context, cluster_id: str = "") -> bool:
+    """Whether the settings of this cluster can only be known with its Name tag."""
+    if cluster_id in context.cluster:
+        return has_placeholder(_with_table(context, context.cluster[cluster_id]))
     return has_placeholder(context) or any(not key.startswith(ID_PREFIX) for key in context.cluster)
+
+
+def every_variant(context: Context) -> Iterator[Context]:
+    """The context for any cluster without a table, and for that of each table; `{cluster}` stays in them."""
+    for entry in (ClusterEntry(), *context.cluster.values()):
+        yield _with_table(context, entry)
 
 
 def differs_by_cluster(context: Context) -> bool:
@@ -96,7 +101,8 @@ def _unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
     return tuple(client for client in context.clients if client.name not in assigned)
 
 
-def _overridden(context: Context, entry: ClusterEntry, all_clients: tuple[ClientEntry, ...]) -> Context:
+def _with_table(context: Context, entry: ClusterEntry) -> Context:
+    """The context with the settings of one table in the place of its own, and without tables."""
     user = entry.user or context.user
     passwords = dict(context.passwords)
     password = context.password
@@ -109,12 +115,13 @@ def _overridden(context: Context, entry: ClusterEntry, all_clients: tuple[Client
     passwords.update(entry.passwords)
     if not entry.password:
         password = entry.passwords.get(user.lower(), password)
-    clients = context.clients
+    clients = _unassigned_clients(context)
     if entry.clients is not None:
-        by_name = {client.name: client for client in all_clients}
+        by_name = {client.name: client for client in context.clients}
         clients = tuple(by_name[name] for name in dict.fromkeys(entry.clients))
     return replace(
         context,
+        cluster={},
         user=user,
         password=password,
         passwords=passwords,

@@ -55,7 +55,7 @@ class Operations:
         with self.locks.hold(plan.target):
             self.check_free(plan)
             operation = new_operation(self.new_id(), plan)
-            plan = replace(plan, meanings=playbook.surroundings.meanings(playbook.uses(operation)))
+            plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
             yield from self._running(operation, playbook).events()
 

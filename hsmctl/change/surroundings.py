@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import Uses, is_lasting
 
 THIS_MACHINE = "this machine"
@@ -23,17 +24,22 @@ class Surroundings:
     """This machine as the shared journal names it, HOST/ID; empty without a shared state."""
     client: Callable[[str], str] = str
     token: Callable[[str], str] = str
-    setting: Callable[[str], str] = str
+    setting: Callable[[str, str], str] = lambda key, _: key
+    """Gets the key, and the id or name of the cluster."""
 
-    def meanings(self, uses: Iterable[Uses]) -> dict[str, str]:
-        """What the names mean now, by texts such as `client web1`."""
+    def meanings(self, plan: Plan, uses: Iterable[Uses]) -> dict[str, str]:
+        """What the names mean now for the cluster of a plan, by texts such as `client web1`."""
+
+        def setting(key: str) -> str:
+            return self.setting(key, plan.cluster_id or plan.subject)
+
         names = {
             f"{kind} {name}": (meaning, name)
             for each in uses
             for kind, meaning, used in (
                 ("client", self.client, each.clients),
                 ("token", self.token, each.tokens),
-                ("setting", self.setting, each.settings),
+                ("setting", setting, each.settings),
             )
             for name in filter(None, used)
         }
@@ -48,7 +54,7 @@ class Surroundings:
         name, files = operation.operation_id, [path for each in uses for path in each.files if path]
         what = f"operation {name} cannot be resumed here"
         again = f"hsmctl operation abandon {name} --reason TEXT, then run the command again"
-        now = self.meanings(uses)
+        now = self.meanings(operation.plan, uses)
         then = {each: operation.plan.meanings.get(each, meaning) for each, meaning in now.items()}
         keyring = (f"keyring {entry}" for each in uses for entry in each.keyring)
         local = [*files, *keyring, *(each for each, meaning in then.items() if meaning.endswith(THIS_MACHINE))]

@@ -112,7 +112,7 @@ class Activations(Service):
         with suppress(HsmctlError):
             state = self.connection.clients.look(self.use(CliActivation).host)
             if not has_addresses(state, cluster) or not all(state.ca_files.values()):
-                ca = "" if self.context.customer_ca else " --ca FILE"
+                ca = "" if self.connection.context_of(cluster).customer_ca else " --ca FILE"
                 return f"hsmctl client fix {shell_word(state.host)} --cluster {cluster.cluster_id}{ca}"
         return error.hint
 

@@ -130,16 +130,20 @@ class ClusterUp(Service):
             UsageError: the options or the context lack a CA, a crypto user or a place for a password.
             Conflict: the cluster cannot be completed, or the context has no client host.
         """
-        found, host = self.find(request.name), self.use(CliActivation).host
+        found = self.find(request.name)
+        host = self.use(CliActivation).host
         new = replace(request.new, mode=request.new.mode or "FIPS", tags={**request.new.tags, "Name": request.name})
         creation = () if found else self.use(Clusters).plan_create(new, request.waivers).preconditions
         subnets = () if found else self.use(AwsClusterPlacement).subnets(new.subnets)
         cluster = found or planned_cluster(self.account.region, {each.zone: each.subnet_id for each in subnets})
+        if not found:
+            cluster = replace(cluster, tags=new.tags)
         state = self.connection.clients.look(host)
         anchor = self._anchor(cluster, request, state)
         ready = has_addresses(state, cluster) and all(self._issued(pem, cluster) for pem in state.ca_files.values())
         ready = ready and not needs_signature(cluster)
-        lacks_ca = self.context.customer_ca is not None and not self.context.customer_ca.exists()
+        ca_file = self.connection.context_of(cluster).customer_ca
+        lacks_ca = ca_file is not None and not ca_file.exists()
         admin, users = self._users(cluster, request, host, ready=ready)
         fingerprint = self.use(CertificateChecker).fingerprint(anchor) if anchor else None
         target = UpTarget(
@@ -192,15 +196,15 @@ class ClusterUp(Service):
             if not named:
                 raise UsageError("no CA given", "a CA is needed to sign the CSR", _CA_HINT)
             return stored or (None if named["ca"] == "new" else authorities.open(named).certificate())
-        for pem in (stored, authorities.known_certificate(named), self._context_ca(), *state.ca_files.values()):
+        for pem in (stored, authorities.known_certificate(named), self._context_ca(cluster), *state.ca_files.values()):
             if pem and self._issued(pem, cluster):
                 return pem
         why = "neither the context nor the client host has the certificate of the CA that signed it"
         raise Conflict(f"the CA of {cluster.cluster_id} is unknown", why, "--trust-anchor FILE")
 
-    def _context_ca(self) -> str | None:
-        path = self.context.customer_ca
-        return self.use(CustomerCas).own() if path and path.exists() else None
+    def _context_ca(self, cluster: Cluster) -> str | None:
+        path = self.connection.context_of(cluster).customer_ca
+        return CustomerCas(path).own() if path and path.exists() else None
 
     def _issued(self, pem: str, cluster: Cluster) -> bool:
         with suppress(Conflict):
@@ -211,7 +215,9 @@ class ClusterUp(Service):
         self, cluster: Cluster, request: UpRequest, host: str, *, ready: bool
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
         """The first admin, and the other users that the cluster may lack."""
-        passwords, context, fresh = self.use(Passwords), self.context, needs_activation(cluster)
+        passwords = self.use(Passwords)
+        context = self.connection.context_of(cluster)
+        fresh = needs_activation(cluster)
         if not context.user or context.password is None:
             fix = ADD_CRYPTO_USER
             raise UsageError("no crypto user", f"context {context.name} has no crypto user with a password", fix)
@@ -264,7 +270,7 @@ class ClusterUp(Service):
         return self.use(AwsClusterGroups).prefixes(source, self.account.region)
 
     def _ca_checks(self, cluster: Cluster, request: UpRequest, anchor: str | None) -> Iterator[Precondition]:
-        checker, own = self.use(CertificateChecker), self._context_ca()
+        checker, own = self.use(CertificateChecker), self._context_ca(cluster)
         if anchor:
             ca = checker.describe(anchor)
             yield Precondition(what=f"the CA is {ca.subject}", holds=True, why=f"SHA-256 {ca.sha256}")
@@ -273,7 +279,7 @@ class ClusterUp(Service):
                 what="the context's customer_ca is this CA",
                 problem="the context's customer_ca is a different CA",
                 holds=False,
-                why=str(self.context.customer_ca),
+                why=str(self.connection.context_of(cluster).customer_ca),
                 fix="set customer_ca to a file that does not exist yet: the CA's certificate is written there",
             )
         if not needs_signature(cluster) or self._signer(cluster):
@@ -370,7 +376,7 @@ def _client_checks(state: ClientState, cluster: Cluster) -> Iterator[Preconditio
         why=state.locked,
         fix=ALLOW_SUDO,
     )
-    other = "list another client host first in the context"
+    other = "list another client host first in the context, or under clients in the cluster's table"
     yield Precondition(
         what=f"{host} is not configured for another cluster",
         problem=f"{host} is configured for another cluster",

@@ -199,11 +199,10 @@ class KeyReplication(Service):
 
     @contextmanager
     def _both(self, way: Replication) -> Iterator[CliSession]:
-        """A session that is logged in to both clusters. The admin's passwords can differ, so both are asked for."""
+        """A session that is logged in to both clusters. The passwords can differ."""
         role, clusters = Role.ADMIN if way.admin else Role.CRYPTO_USER, (way.source, way.clone)
         if way.admin:
-            prompts = (Prompt(PromptKind.PASSWORD, f"{way.admin} on {name}") for name in clusters)
-            here, there = (Login(way.admin, self.connection.asked(each)) for each in prompts)
+            here, there = (self._admin_login(way, name) for name in clusters)
         else:
             here, there = (self._login(way, name) for name in clusters)
         with (
@@ -214,22 +213,36 @@ class KeyReplication(Service):
             clone.join(session, there, role)
             yield session
 
+    def _admin_login(self, way: Replication, cluster_id: str) -> Login:
+        """The admin's password is typed, unless the context keeps one for each of the two clusters."""
+        sources = {self.connection.context_of(name).password_source(way.admin) for name in (way.source, way.clone)}
+        owner = way.admin if len(sources) > 1 else f"{way.admin} on {cluster_id}"
+        return Login(way.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, owner), cluster_id))
+
     def _login(self, way: Replication, cluster_id: str) -> Login:
-        """The source's crypto user. On the clone it has the password of the clone's token, if that names this user.
+        """The source's crypto user. On the clone it has the password that the clone's token or settings name.
 
         Raises:
             UsageError: The context names no crypto user.
         """
         tokens = {entry.cluster: entry for entry in reversed(self.context.tokens) if entry.user}
         owner = tokens.get(way.source)
-        user = owner.user if owner else self.context.user
+        user = owner.user if owner else self.connection.context_of(way.source).user
         if not user:
             raise UsageError(
                 "cannot list keys", "the context has no crypto user", "set user and password in the context"
             )
         if cluster_id in tokens and tokens[cluster_id].user == user:
             owner = tokens[cluster_id]
-        return self.connection.login(Replica(name=owner.name if owner else way.source))
+        elif self._has_own_password(way, cluster_id, user):
+            owner = None
+        if owner:
+            return self.connection.login(Replica(name=owner.name, cluster_id=owner.cluster))
+        return self.connection.login(Replica(name=cluster_id, cluster_id=cluster_id))
+
+    def _has_own_password(self, way: Replication, cluster_id: str, user: str) -> bool:
+        own = self.connection.context_of(cluster_id)
+        return own.user == user and own.password != self.connection.context_of(way.source).password
 
 
 def _steps(

@@ -83,7 +83,8 @@ class StoreChecks(Service):
 
         fits = Precondition(what="the trust anchor issued the cluster's certificate", holds=True, grade=Grade.PROVED)
         try:
-            return read_trust_anchor(Path(path) if path else self.context.customer_ca, cluster), fits
+            file = Path(path) if path else self.connection.context_of(cluster).customer_ca
+            return read_trust_anchor(file, cluster), fits
         except (Conflict, UsageError) as error:
             return "", replace(fits, holds=False, why=str(error), fix=error.hint)
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
+from hsmctl.base.settings_clusters import differs_by_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
@@ -35,8 +36,12 @@ class NetProbes(Service):
         *,
         deadline: float,
         method: ProbeMethod = ProbeMethod.CHANNEL,
+        cluster_id: str = "",
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """Probe every target from every client, and yield results as they arrive; `deadline` is a monotonic time."""
+        """Probe every target from every client, and yield results as they arrive; `deadline` is a monotonic time.
+
+        The HSMs' certificates are checked against the CA of the cluster.
+        """
         if not targets:
             return
         with ExitStack() as stack:
@@ -45,31 +50,32 @@ class NetProbes(Service):
                 for client in clients
             }
             ask = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
-            yield from ask(hosts, targets, deadline)
+            yield from ask(hosts, targets, cluster_id, deadline)
 
-    @property
-    def _prober(self) -> TlsProber:
+    def _prober(self, cluster_id: str) -> TlsProber:
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
 
-        return self.use(TlsProber)
+        if not differs_by_cluster(self.context):
+            return self.use(TlsProber)
+        return TlsProber(self.clock, self.connection.context_of(cluster_id).customer_ca if cluster_id else None)
 
     def _probe_by_channel(
-        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
+        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """One probe for each pair."""
 
         def work(pair: ProbePair) -> ProbeResult:
-            return self._prober.probe(hosts[pair.client].host(), pair.target, deadline)
+            return self._prober(cluster_id).probe(hosts[pair.client].host(), pair.target, deadline)
 
         return each(_pairs(tuple(hosts), targets), work, clock=self.clock, deadline=deadline)
 
     def _probe_by_command(
-        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], deadline: float
+        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """One command for each client, because sshd limits the sessions of a connection."""
 
         def work(client: str) -> tuple[ProbeResult, ...]:
-            return self._prober.probe_by_command(hosts[client].host(), targets, deadline)
+            return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets, deadline)
 
         for client, outcome in each(tuple(hosts), work, clock=self.clock, deadline=deadline):
             for place, target in enumerate(targets):

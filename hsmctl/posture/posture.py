@@ -277,7 +277,8 @@ class PostureChecks(Service):
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
         """Find out who can reach a cluster's HSMs, besides the registered clients."""
-        clients = tuple(named_client(entry.source, entry.name) for entry in self.context.clients if entry.source)
+        entries = self.connection.context_of(cluster).clients
+        clients = tuple(named_client(entry.source, entry.name) for entry in entries if entry.source)
         families = dict.fromkeys(family for client in clients for family in client.families or (4,))
         ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
         found = self.use(NetCollector).collect_exposure(ends)

@@ -84,7 +84,7 @@ class Capacities(Service):
         bound = measured(replace(base, note="at most this many; the count includes symmetric keys"), total)
         if bound.level is OK:
             return bound
-        if (login := self.connection.stored_login()) is None:
+        if (login := self.connection.stored_login(cluster)) is None:
             return replace(base, note="only a crypto user can count them", fix=ADD_CRYPTO_USER)
         with (
             self.connection.console.open(cluster.cluster_id) as console,

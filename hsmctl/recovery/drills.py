@@ -149,7 +149,7 @@ class Drills(Service):
         if manifest.cluster_id != origin(backup):
             why = f"it describes {manifest.cluster_id}, but the backup is of {origin(backup)}"
             raise Conflict(str(file), why, "give another --manifest or --backup")
-        if manifest.as_user.lower() != self.context.user.lower():
+        if manifest.as_user.lower() != self.connection.context_of(manifest.cluster_id).user.lower():
             why = f"it lists the keys visible to {manifest.as_user}, but the context uses a different crypto user"
             raise Conflict(str(file), why, f"use a context with the user {manifest.as_user}")
         return signed

@@ -50,7 +50,7 @@ class Manifests(Service):
         Raises:
             Conflict: the cluster was not seen to be healthy.
         """
-        crypto_user(self.connection)  # a prompt comes before the time limit starts
+        crypto_user(self.connection, cluster.cluster_id)  # a prompt comes before the time limit starts
         report = self.use(ClusterChecks).check(
             cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds
         )
@@ -123,8 +123,8 @@ def _unhealthy(report: CoverageReport) -> str:
     return "" if seen.counts.get(KEY_METRIC) else "CloudWatch has no key count"
 
 
-def crypto_user(connection: Connection) -> Login:
-    """The crypto user."""
-    if (login := connection.checking_login()) is None:
+def crypto_user(connection: Connection, cluster_id: str = "") -> Login:
+    """The crypto user of a cluster."""
+    if (login := connection.checking_login(cluster_id)) is None:
         raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)
     return login

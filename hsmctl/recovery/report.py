@@ -101,7 +101,10 @@ class RecoveryReports(Service):
 
     def _ready_clients(self, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
         if region.clone and region.clone.active_hsms:
-            return reads.start_each(self.connection.clients.names(), partial(self._uses, region.clone))()
+            return reads.start_each(
+                self.connection.clients.names(),
+                partial(self._uses, region.clone),
+            )()
         sources = {each.name: each.source for each in self.context.clients if each.source.startswith(("i-", "eni-"))}
         return reads.start_each(
             list(sources), lambda name: bool(self.use(AwsClusterGroups).addresses(region.name, sources[name]))

@@ -51,7 +51,8 @@ class WhatIfs(Service):
         return frozenset(name for name, values in samples.items() if values and values[-1].value)
 
     def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
-        sources = {entry.name: named_client(entry.source, entry.name) for entry in self.context.clients if entry.source}
+        entries = self.connection.context_of(cluster).clients
+        sources = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
         looking = reads.start_each(self.connection.clients.names(), self.connection.clients.look)
         places: dict[str, Outcome[ClientPlace]] = {}
         if sources and cluster.active_hsms:

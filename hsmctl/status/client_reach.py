@@ -23,7 +23,9 @@ def reach(connection: Connection, cluster: Cluster) -> ClientReach:
     if not checked.hsms:
         return ClientReach(verdicts={})
     clients = {
-        entry.name: named_client(entry.source, entry.name) for entry in connection.context.clients if entry.source
+        entry.name: named_client(entry.source, entry.name)
+        for entry in connection.context_of(cluster).clients
+        if entry.source
     }
     families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
     ends = Endpoints(cluster=checked, clients=tuple(clients.values()), families=tuple(families) or (4,))

@@ -162,13 +162,17 @@ class StatusChecks(Service):
             levels = frozenset({EvidenceLevel.CONTROL, *([EvidenceLevel.HOST] if options.host else [])})
             yield _FactQuery(name, "coverage", lambda: self._coverage(cluster, levels, metrics, until))
             yield _FactQuery(name, "sessions", lambda: metrics.samples(_SESSIONS, active))
-        if options.reach and any(entry.source for entry in self.context.clients) and cluster.hsms:
+        if (
+            options.reach
+            and any(entry.source for entry in self.connection.context_of(cluster).clients)
+            and cluster.hsms
+        ):
             yield _FactQuery(name, "reach", lambda: reach(self.connection, cluster))
 
     def _certificates(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
         """Each certificate of the cluster, and the customer CA's."""
         texts = {name.replace("_", " "): getattr(cluster.certificates, name) for name in _CERTIFICATES}
-        texts["customer CA"] = self._customer_ca() if cluster.certificates.cluster else None
+        texts["customer CA"] = self._customer_ca(cluster) if cluster.certificates.cluster else None
         for what, text in texts.items():
             if text:
                 yield CertificateExpiry(what=what, expires=self.use(CertificateChecker).describe(text).expires)
@@ -187,13 +191,13 @@ class StatusChecks(Service):
         last = checks[-1]
         return LastCheck(at=last.at, verdict=last.verdict, says=last.says, well=last.well)
 
-    def _customer_ca(self) -> str | None:
+    def _customer_ca(self, cluster: Cluster) -> str | None:
         """The customer CA's certificate; None where the context names none.
 
         Raises:
             Unreachable: it cannot be read.
         """
-        path = self.context.customer_ca
+        path = self.connection.context_of(cluster).customer_ca
         if path is None:
             return None
         try:

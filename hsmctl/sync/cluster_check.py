@@ -212,13 +212,14 @@ class ClusterChecks(Service):
     def _enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
-            login = self.connection.checking_login() if may_prompt else self.connection.stored_login()
+            read_login = self.connection.checking_login if may_prompt else self.connection.stored_login
+            login = read_login(evidence.cluster_id)
             if login is None:
                 return _failed(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
             with console.login(login, Role.CRYPTO_USER) as session:
                 return replace(evidence, as_user=login.user, enforcement=session.enforcement())
         except Denied as error:
-            return _denied(evidence, self.context.user, error)
+            return _denied(evidence, self.connection.context_of(evidence.cluster_id).user, error)
         except HsmctlError as error:
             return _failed(evidence, EvidenceLevel.LOGIN, error)
 
@@ -246,8 +247,9 @@ class ClusterChecks(Service):
     ) -> ClusterEvidence:
         """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
         try:
-            first = self.connection.checking_login()
-            for login in filter(None, (first, *(self.connection.further_logins() if every_user else ()))):
+            first = self.connection.checking_login(evidence.cluster_id)
+            further = self.connection.further_logins(evidence.cluster_id) if every_user else ()
+            for login in filter(None, (first, *further)):
                 try:
                     with console.login(login, Role.CRYPTO_USER) as session:
                         evidence = _with_keys(evidence, login.user, *session.keys())

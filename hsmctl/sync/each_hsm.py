@@ -46,10 +46,10 @@ class EachHsmChecks(Service):
         Raises:
             HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
         """
-        login = self.connection.checking_login()
+        login = self.connection.checking_login(cluster)
         if login is None:
             raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
-        logins = (login, *self.connection.further_logins())
+        logins = (login, *self.connection.further_logins(cluster))
         deadline = self.clock.monotonic() + seconds
         report = within(
             lambda: self._read(cluster, host, logins, deadline),

@@ -63,7 +63,7 @@ class KeyCoverage(Service):
         if not replica.cluster_id:
             fix = SET_TOKEN_CLUSTER
             return _unknown(f"{replica.name} shows a cluster as one token", fix, asked=False)
-        if not self.connection.consoles.names():
+        if not self.connection.host_names(replica.cluster_id):
             fix = ADD_CLIENT
             return _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", fix, asked=False)
         try:
@@ -74,7 +74,7 @@ class KeyCoverage(Service):
 
     def without_quorum(self, replica: Replica, login: Login, keys: Iterable[Identity]) -> frozenset[Identity]:
         """Those of the keys whose use needs no approval, as cloudhsm-cli reports; none if it cannot be asked."""
-        if not replica.cluster_id or not self.connection.consoles.names():
+        if not replica.cluster_id or not self.connection.host_names(replica.cluster_id):
             return frozenset()
         try:
             with (

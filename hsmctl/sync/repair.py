@@ -140,7 +140,9 @@ class KeyRepair(Service):
             keys, _ = session.keys(only)
         if len(keys) != 1:
             known = ", ".join(each.reference for each in keys) or "none"
-            raise Conflict(f"key {key}", f"user {self._user()} sees {known}", "name the key by its reference, 0x…")
+            raise Conflict(
+                f"key {key}", f"user {self._user(access.cluster_id)} sees {known}", "name the key by its reference, 0x…"
+            )
         (found,) = keys
         if found.coverage != FULL:
             why = f"its coverage is {found.coverage}: hsmctl does not repair key material"
@@ -165,14 +167,14 @@ class KeyRepair(Service):
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _AttributeInputs.of(step.inputs)
-        yield f"logging in as {self._user()}"
+        yield f"logging in as {self._user(inputs.cluster_id)}"
         with self._session(inputs.cluster_id, inputs.host) as session:
             session.set_attribute(inputs.reference, inputs.name, inputs.value)
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _SharingInputs.of(step.inputs)
-        yield f"logging in as {self._user()}"
+        yield f"logging in as {self._user(inputs.cluster_id)}"
         with self._session(inputs.cluster_id, inputs.host) as session:
             change = session.share_key if inputs.shared else session.unshare_key
             change(inputs.reference, inputs.user)
@@ -193,7 +195,7 @@ class KeyRepair(Service):
     @contextmanager
     def _session(self, cluster_id: str, host: str) -> Iterator[CliSession]:
         """A session of the context's crypto user on a client host."""
-        login = self.connection.checking_login()
+        login = self.connection.checking_login(cluster_id)
         if login is None:
             raise Denied("cannot log in to the cluster", "the context has no crypto user", "set its user and password")
         with (
@@ -202,8 +204,8 @@ class KeyRepair(Service):
         ):
             yield session
 
-    def _user(self) -> str:
-        login = self.connection.checking_login()
+    def _user(self, cluster_id: str) -> str:
+        login = self.connection.checking_login(cluster_id)
         return login.user if login else "nobody"
 
     def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step) -> Plan:

@@ -30,7 +30,7 @@ async def read_paths(connection: Connection, cluster: Cluster, more: Sequence[st
 
 
 def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reachability:
-    names = {entry.source: entry.name for entry in connection.context.clients if entry.source}
+    names = {entry.source: entry.name for entry in connection.context_of(cluster).clients if entry.source}
     clients = tuple(map(checked_client, dict.fromkeys((*names, *more))))
     if not clients or not cluster.hsms:
         return Reachability()

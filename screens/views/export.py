@@ -17,6 +17,7 @@ from textual.app import App
 
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.home_paths import at_home
 from hsmctl.base.output_files import FileKind, write_output
 
 FORMATS = ("csv", "json", "svg")
@@ -30,7 +31,7 @@ async def save_view(app: App[Any], table: Table[Any], name: str) -> Path:
         UsageError: the file name has no known ending.
         Conflict: the file exists, or cannot be created.
     """
-    path = await call(lambda: Path(name.strip()).expanduser().absolute())
+    path = await call(lambda: at_home(name.strip()).absolute())
     form = ending(path)
     text = svg(app, "hsmctl") if form == "svg" else await call(lambda: formatted(form, records(table)))
     await call(lambda: write_output(path, _EXPORT, text.encode("utf-8", "backslashreplace")))

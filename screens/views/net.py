@@ -250,7 +250,7 @@ class NetScreen(ClusterBaseScreen):
 
     def action_probe(self) -> None:
         """Try to reach the HSMs from every client host."""
-        if any(entry.remote for entry in self.session.connection.context.clients):
+        if any(entry.remote for entry in self.session.connection.context_of(self.cluster).clients):
             self.probe()
         else:
             self.warn("this context has no client host to test from")
@@ -276,14 +276,16 @@ class NetScreen(ClusterBaseScreen):
     async def probe(self) -> None:
         """Probe in the background and show results as they arrive."""
         connection, cluster = self.session.connection, self.cluster
-        clients = [entry.name for entry in connection.context.clients if entry.remote]
+        clients = [entry.name for entry in connection.context_of(cluster).clients if entry.remote]
         targets = probe_targets(cluster, (2223,))
         self._known = replace(self._known, answers={})
         self._probed_in, self._probed_at = self.session.epoch, connection.clock.now()
         self._tell("testing")
         try:
             until = connection.clock.monotonic() + PROBE_SECONDS
-            async for batch in stream(lambda: connection.use(NetProbes).probe(clients, targets, deadline=until)):
+            async for batch in stream(
+                lambda: connection.use(NetProbes).probe(clients, targets, deadline=until, cluster_id=cluster.cluster_id)
+            ):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
                     self._known = self._known.with_answer(pair.client, pair.target.hsm_id, answer)

@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
 
+from hsmctl.base.home_paths import at_home
+
 MOST = 500
 """Most entries of a folder that are read."""
 
@@ -42,7 +44,7 @@ class Completion:
 def paths(typed: str) -> Sequence[str]:
     """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot."""
     folder, slash, name = typed.rpartition("/")
-    where = Path(folder + slash).expanduser() if slash else Path()
+    where = at_home(folder + slash) if slash else Path()
     try:
         found = [(each.name, each.is_dir()) for each in islice(where.iterdir(), MOST)]
     except OSError:

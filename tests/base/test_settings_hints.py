@@ -7,20 +7,30 @@ from pathlib import Path
 
 import pytest
 
-from hsmctl.app.commands.config import ClientSettings, ContextDetails, TokenSettings
+from hsmctl.app.commands.config import ClientSettings, ClusterSettings, ContextDetails, TokenSettings
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings_hints import ENTRIES, EXAMPLES, hint_lines, toml_hint
 from hsmctl.base.settings_loader import read
-from hsmctl.base.settings_values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS, _WAIVER_KEYS
+from hsmctl.base.settings_values import _CLIENT_KEYS, _CLUSTER_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS, _WAIVER_KEYS
 
-KEYS = {"context": _KEYS, "tokens": _TOKEN_KEYS, "clients": _CLIENT_KEYS, "waivers": _WAIVER_KEYS, "ui": _UI_KEYS}
+KEYS = {
+    "context": _KEYS,
+    "tokens": _TOKEN_KEYS,
+    "clients": _CLIENT_KEYS,
+    "waivers": _WAIVER_KEYS,
+    "ui": _UI_KEYS,
+    "cluster": _CLUSTER_KEYS,
+}
 
 
 @pytest.mark.parametrize("table", KEYS)
 def test_every_key_has_an_example_that_is_accepted(table: str, tmp_path: Path) -> None:
-    assert set(EXAMPLES[table]) == set(KEYS[table]) - set(ENTRIES)
+    assert set(EXAMPLES[table]) == set(KEYS[table]) - {*ENTRIES, *(["cluster"] if table == "context" else [])}
     keys = [key for key in EXAMPLES[table] if key != "exec"]
-    (tmp_path / "config.toml").write_text("\n".join(hint_lines(toml_hint("add", *keys, table=table), "eu prod")[1:]))
+    lines = hint_lines(toml_hint("add", *keys, table=table), "eu prod")[1:]
+    if table == "cluster":
+        lines += hint_lines(toml_hint("add", table="clients"), "eu prod")[1:]
+    (tmp_path / "config.toml").write_text("\n".join(lines))
     assert list(read(tmp_path / "config.toml")) == ([] if table == "ui" else ["eu prod"])
 
 
@@ -33,6 +43,8 @@ def test_every_key_has_an_example_that_is_accepted(table: str, tmp_path: Path) -
         ('ui.keys = ["f5"]', "[ui]"),
         ('[context.eu]\nclusters = "cluster-a2b3c4d5e6f"', "[context.eu]"),
         ('[context.eu]\nsubnets = ["subnet-1"]', "[context.eu]"),
+        ('[context.eu.cluster.a]\npasswords = "x"', "[context.eu.cluster.a]"),
+        ("[context.eu]\ncluster.a = 1", "[context.eu.cluster.orders]"),
         ('[context.eu]\npasswords = "x"', "[context.eu]"),
         ('[context.eu]\nclients = ["app1"]', "[[context.eu.clients]]"),
         ('[context.eu.tokens]\nname = "a"', "[[context.eu.tokens]]"),
@@ -51,7 +63,8 @@ def test_the_hint_for_a_value_of_the_wrong_type_is_valid(wrong: str, head: str, 
 
 
 @pytest.mark.parametrize(
-    ("shown", "table"), [(ContextDetails, "context"), (TokenSettings, "tokens"), (ClientSettings, "clients")]
+    ("shown", "table"),
+    [(ContextDetails, "context"), (TokenSettings, "tokens"), (ClientSettings, "clients"), (ClusterSettings, "cluster")],
 )
 def test_config_show_has_every_key(shown: type, table: str) -> None:
     assert set(KEYS[table]) <= {field.name for field in fields(shown)}

@@ -31,7 +31,7 @@ def around(context: Context = CONTEXT, machine: str = "a/1") -> Surroundings:
 
 def started(uses: Uses, context: Context = CONTEXT) -> Operation:
     plan = Plan(title="a change", region="", account="", made_at=world.NOW, cluster_id=None, steps=())
-    return replace(new_operation("OP1", replace(plan, meanings=around(context).meanings([uses]))), machine="a/1")
+    return replace(new_operation("OP1", replace(plan, meanings=around(context).meanings(plan, [uses]))), machine="a/1")
 
 
 def test_paths_are_made_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

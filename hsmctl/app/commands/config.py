@@ -15,7 +15,7 @@ from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Settings, Ui
 from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings_lines import key_lines, line_of
 from hsmctl.base.settings_loader import LAB, VARIABLES, config_path, config_text, read, read_ui
 from hsmctl.base.settings_values import nearest
@@ -153,6 +153,21 @@ class ClientSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterSettings:
+    """What one cluster has instead of the context's settings; null and empty are inherited."""
+
+    cluster: str
+    """Its ID or Name tag."""
+    user: str | None
+    password: str | None
+    """Source of the password, never the password."""
+    passwords: Mapping[str, str | None]
+    crypto_users: tuple[str, ...] | None
+    customer_ca: str | None
+    clients: tuple[str, ...] | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class WaiverSettings:
     """One accepted finding of the posture check."""
 
@@ -184,6 +199,8 @@ class ContextDetails:
     subnets: Mapping[str, str]
     tokens: tuple[TokenSettings, ...]
     clients: tuple[ClientSettings, ...]
+    cluster: tuple[ClusterSettings, ...] = ()
+    """The settings of single clusters."""
     ssh_config: str | None
     deep_allow: tuple[str, ...]
     state: str | None
@@ -226,6 +243,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         subnets=context.subnets,
         tokens=tuple(map(_token, context.tokens)),
         clients=tuple(map(_client, context.clients)),
+        cluster=tuple(_cluster(key, entry) for key, entry in context.cluster.items()),
         ssh_config=str(context.ssh_config) if context.ssh_config else None,
         deep_allow=context.deep_allow,
         state=str(context.state) if context.state else None,
@@ -264,6 +282,18 @@ def _client(entry: ClientEntry) -> ClientSettings:
     )
 
 
+def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
+    return ClusterSettings(
+        cluster=key,
+        user=entry.user or None,
+        password=_place(entry.password),
+        passwords={user: _place(source) for user, source in entry.passwords.items()},
+        crypto_users=entry.crypto_users,
+        customer_ca=str(entry.customer_ca) if entry.customer_ca else None,
+        clients=entry.clients,
+    )
+
+
 def _place(source: Source | None) -> str | None:
     """The source of a secret as text; of a command only the program, because its arguments may be secret."""
     if source is None:
@@ -280,6 +310,11 @@ def _show_lines(context: ContextDetails, _: Page) -> list[str]:
 def _settings(name: str, value: object) -> Iterator[tuple[str, str]]:
     if isinstance(value, Ui):
         yield from ((f"{name}.{key}", _value(each) or _NOT_SET) for key, each in _members(value))
+    elif isinstance(value, tuple) and value and isinstance(value[0], ClusterSettings):
+        for table in value:
+            for key, setting in _members(table):
+                if key != "cluster" and setting not in (None, {}):
+                    yield f"{name}.{table.cluster}.{key}", _value(setting) or "none"
     elif isinstance(value, tuple) and value and not isinstance(value[0], str):
         for place, entry in enumerate(value):
             yield from ((f"{name}[{place}].{key}", _value(each)) for key, each in _members(entry) if each is not False)
@@ -288,7 +323,7 @@ def _settings(name: str, value: object) -> Iterator[tuple[str, str]]:
 
 
 def _members(
-    settings: ContextDetails | TokenSettings | ClientSettings | WaiverSettings | Ui,
+    settings: ContextDetails | TokenSettings | ClientSettings | ClusterSettings | WaiverSettings | Ui,
 ) -> list[tuple[str, object]]:
     return [(field.name, getattr(settings, field.name)) for field in fields(settings)]
 
@@ -357,6 +392,12 @@ EXAMPLE = """\
 # cli = "/opt/cloudhsm/bin/cloudhsm-cli"
 # config_folder = "/opt/cloudhsm/etc"
 # sudo = true                           # change the client's files with sudo -n: the login is not root
+#
+# [context.prod.cluster.orders]         # one cluster's own settings, by its Name tag or ID
+# passwords.admin = { secretsmanager = "hsm/orders/admin" }    # also user, password and crypto_users
+# customer_ca = "ordersCA.crt"
+# clients = ["app1"]
+#            # or for all clusters at once: passwords.admin = { secretsmanager = "hsm/{cluster}/admin" }
 """
 
 

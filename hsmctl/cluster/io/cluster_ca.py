@@ -19,12 +19,17 @@ from hsmctl.connection import Connection
 
 
 class CustomerCas:
-    """Finds the CA of a cluster; `path` is the context's customer CA, or None."""
+    """Finds the CA of a cluster; `path` is the customer CA that the context names for it, or None."""
 
     @classmethod
-    def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
-        return cls(connection.context.customer_ca)
+    def of(cls, _: Connection) -> Self:
+        """The adapter for certificates that the caller has already."""
+        return cls(None)
+
+    @classmethod
+    def for_cluster(cls, connection: Connection, cluster: Cluster | str | None) -> Self:
+        """The adapter for one cluster of a connection."""
+        return cls(connection.context_of(cluster).customer_ca)
 
     def __init__(self, path: Path | None) -> None:
         self._path = path

@@ -17,6 +17,7 @@ class FileCustomerCa(Service):
         """
         from hsmctl.cluster.io.cluster_ca import CustomerCas, fingerprint, issuing_ca
 
-        certificate = self.use(CustomerCas).own()
+        path = self.connection.context_of(cluster).customer_ca
+        certificate = CustomerCas(path).own()
         issuer = issuing_ca(certificate, cluster, "set customer_ca to the certificate of the CA that did")
-        return f"{self.context.customer_ca}, SHA-256 {fingerprint(issuer)[:16]}…"
+        return f"{path}, SHA-256 {fingerprint(issuer)[:16]}…"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -19,6 +20,8 @@ class ContextMeanings:
     """The meanings of one context's names; empty for a name that it does not have."""
 
     context: Context
+    context_of: Callable[[str], Context] | None = None
+    """The context as it applies to a cluster; None if it is the same for all."""
 
     def client(self, name: str) -> str:
         """The folder of a client's configuration, if it is not the default, and its host."""
@@ -46,9 +49,9 @@ class ContextMeanings:
         words = "".join(f", {key} {value}" for key, value in chosen.items() if value)
         return f"{entry.module}{words} on {self._host(entry.host or LOCAL)}"
 
-    def setting(self, key: str) -> str:
-        """The value of a default that `Uses.settings` lists."""
-        context = self.context
+    def setting(self, key: str, cluster: str) -> str:
+        """The value of a default that `Uses.settings` lists, for the cluster of this id or name."""
+        context = self.context_of(cluster) if self.context_of else self.context
         if key == "first client":
             return self.client(next((each.name for each in context.clients if each.remote or each.name == LOCAL), ""))
         values = {

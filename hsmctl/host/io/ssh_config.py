@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.home_paths import at_home
 from hsmctl.base.text_format import shell_word
 
 HINT = "check the SSH configuration: ssh -G HOST"
@@ -59,7 +60,7 @@ def path(value: str, values: Mapping[str, str]) -> str:
     except KeyError as error:
         raise UsageError(value, f"the variable {error.args[0]} is not set", HINT) from None
     try:
-        return expanded(str(Path(named).expanduser()), values)
+        return expanded(str(at_home(named)), values)
     except (RuntimeError, ValueError):
         raise UsageError(value, "it names the home folder of an unknown user", HINT) from None
 

@@ -160,7 +160,7 @@ def endpoints_of(
 ) -> tuple[Endpoints, Mapping[str, str]]:
     """The cluster with the clients that were typed or are registered, and the registered names."""
     entries = session.connection.context.clients
-    words = question.words or [entry.name for entry in entries if entry.source]
+    words = question.words or [entry.name for entry in session.connection.context_of(cluster).clients if entry.source]
     clients = tuple(_client(word, entries) for word in (*words, *also))
     own = dict.fromkeys(family for client in clients for family in client.families or (4,))
     names = {entry.source: entry.name for entry in entries if entry.source}

@@ -274,33 +274,39 @@ def probe(
     To find out what blocks a connection use `net explain`.
     """
     question = ask.NetOptions(cluster=cluster, words=words, ports=ports or (PORTS[0],), file=from_snapshot, fresh=fresh)
-    clients = _clients(session, words, local=local)
+    clients = _clients(session, words, "", local=local)
     if from_snapshot:
         probed, static, warnings = _from_file(session, question)
     else:
         probed, static, warnings = _from_aws(session, question, clients, _PART_FOR_AWS * deadline)
+    if not words:
+        clients = _clients(session, words, probed.cluster_id, local=local)
     targets = probe_targets(probed, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", "hsmctl hsm list")
     left = max(min(deadline, 1.0), deadline - session.age())
-    rows = _probe_all(session, clients, targets, static, (ProbeMethod(method), left))
+    rows = _probe_all(session, probed.cluster_id, clients, targets, static, (ProbeMethod(method), left))
     document = probe_document(rows)
     return session.show(PROBE, document, region=probed.region or None, warnings=warnings, code=document.exit)
 
 
-def _clients(session: Session, words: Sequence[str], *, local: bool) -> tuple[str, ...]:
-    """The named clients; if none are named, only this machine (--local) or all with host or exec.
+def _clients(session: Session, words: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
+    """The named clients; if none are named, only this machine (--local) or the cluster's with host or exec.
 
     Raises:
         Conflict: the context has no such client, or none at all.
     """
-    known = [entry.name for entry in session.connection.context.clients if entry.remote]
+    known = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
     chosen = tuple(dict.fromkeys(words)) or (() if local else tuple(known))
     for name in chosen:
         if name not in known:
             raise Conflict(f"no client {name}", f"the context has {', '.join(known) or 'none'}", _REGISTER)
     if not (chosen or local):
-        raise Conflict("no client host", "the context has none", f"--local, or {_REGISTER}")
+        raise Conflict(
+            "no client host",
+            f"the context has none for {cluster_id}" if cluster_id else "the context has none",
+            f"--local, or {_REGISTER}",
+        )
     return (*([LOCAL] if local else []), *chosen)
 
 
@@ -324,7 +330,8 @@ def _from_aws(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
     cluster = ask.cluster_of(session, question)
-    sources = [entry.name for entry in session.connection.context.clients if entry.source and entry.name in clients]
+    entries = session.connection.context_of(None if question.words else cluster).clients
+    sources = [entry.name for entry in entries if entry.source and entry.name in clients]
     if not sources:
         return cluster, {}, ()
     try:
@@ -345,6 +352,7 @@ def _by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_P
 
 def _probe_all(
     session: Session,
+    cluster_id: str,
     clients: Sequence[str],
     targets: Sequence[ProbeTarget],
     static: Mapping[_PairKey, PairResult],
@@ -355,7 +363,8 @@ def _probe_all(
     connection = session.connection
     until = connection.clock.monotonic() + seconds
     rows: dict[ProbePair, ProbeRow] = {}
-    for pair, outcome in connection.use(NetProbes).probe(clients, targets, deadline=until, method=method):
+    outcomes = connection.use(NetProbes).probe(clients, targets, deadline=until, method=method, cluster_id=cluster_id)
+    for pair, outcome in outcomes:
         target = pair.target
         known = static.get((pair.client, target.hsm_id, target.port, _family(target)))
         rows[pair] = _row(pair, outcome, known, method)

@@ -77,9 +77,10 @@ def drill(
 
     def make() -> Plan:
         wanted = DrillOptions(manifest=manifest, signer=signer, client=client, subnet=subnet)
-        plan = session.connection.use(Drills).plan_drill(_backup(session, cluster, backup), wanted)
+        chosen = _backup(session, cluster, backup)
+        plan = session.connection.use(Drills).plan_drill(chosen, wanted)
         if not options.dry_run:
-            crypto_user(session.connection)  # no prompt may wait while an HSM costs money
+            crypto_user(session.connection, origin(chosen))  # no prompt may wait while an HSM costs money
         return plan
 
     return run_change(session, options, make, partial(_finish, session))

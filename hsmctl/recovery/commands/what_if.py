@@ -85,7 +85,8 @@ verbs = (what_if,)
 def _without(
     session: Session, cluster: Cluster, lost: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
-    what_ifs, login = session.connection.use(WhatIfs), None if via == "control" else session.connection.checking_login()
+    what_ifs = session.connection.use(WhatIfs)
+    login = None if via == "control" else session.connection.checking_login(cluster)
     facts = what_ifs.facts(cluster, what_ifs.key_reader(login, by_host=via == "login"), seconds)
     return tuple(after(facts, loss) for loss in lost)
 

@@ -49,7 +49,7 @@ class Tokens:
         self,
         clock: Clock,
         locks: Path,
-        authority: Path | None = None,
+        authority: Path | Callable[[str], Path | None] | None = None,
         *,
         gate: LoginGate = _no_gate,
         hosts: Hosts | None = None,
@@ -61,7 +61,7 @@ class Tokens:
         Args:
             clock: gives the time of an inventory.
             locks: folder of the lock files that stop two processes from using one SoftHSM folder.
-            authority: the cluster's CA certificate, a PEM file; `tls:` trusts only this.
+            authority: the PEM file of the CA, or what finds it by a cluster's id; `tls:` trusts only this.
             gate: a context around each login; the HSM is connected by then: an unreachable one blocks no login.
             hosts: connects to client hosts; None if there are none.
             command: starts an agent; module and lock file are appended.
@@ -87,7 +87,7 @@ class Tokens:
         """
         address = parse_address(replica.address)
         with _errors_translated(replica.name):
-            channel = self._channel(address, deadline)
+            channel = self._channel(address, replica.cluster_id, deadline)
         try:
             token = Token(replica, login.user, channel, deadline, self._clock)
             token.exchange_versions()
@@ -110,11 +110,12 @@ class Tokens:
                 raise
             token.log_in("", login.password, _requested_token(address))
 
-    def _channel(self, address: TokenAddress, deadline: float) -> Channel:
+    def _channel(self, address: TokenAddress, cluster_id: str, deadline: float) -> Channel:
         """Open the byte channel to the agent."""
         match address:
             case NodeAddress():
-                return open_node(address, self._authority, deadline)
+                authority = self._authority(cluster_id) if callable(self._authority) else self._authority
+                return open_node(address, authority, deadline)
             case ModuleAddress():
                 return open_module(address, self._locks, deadline, self._command, self._grace)
         if self._hosts is None:
