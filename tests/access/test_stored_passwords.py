@@ -1,0 +1,300 @@
+"""A stored password is checked in one way wherever it is kept, before a login is spent or it is set."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import keyring
+import pytest
+from botocore.exceptions import ClientError
+from keyring.backend import KeyringBackend
+from support import world
+from support.aws.memory_secrets import MemorySecrets
+from support.command_run import hsmctl
+
+from hsmctl.access.io.password_storage import PasswordKeyring
+from hsmctl.access.passwords import new_password
+from hsmctl.aws.secret_formats import password_in, with_password
+from hsmctl.aws.secrets import AwsPassword
+from hsmctl.base.clock import SystemClock
+from hsmctl.base.errors import Denied, PinRefused, UsageError
+from hsmctl.base.password_flaws import is_placeholder
+from hsmctl.base.private_files import write_private
+from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, aws_source, parse_source, read_secret
+from hsmctl.base.secret_names import name_problem
+from hsmctl.cluster.password_policy import password_statements
+from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
+from hsmctl.token.io.pin_breaker import FileBreaker
+from hsmctl.token.login import Login
+from hsmctl.token.rules.replica import Replica
+
+OWN = "111122223333"
+SECRET_ARN = f"arn:aws:secretsmanager:eu-west-1:{OWN}:secret:hsm/app"
+PARAMETER_ARN = f"arn:aws:ssm:eu-west-1:{OWN}:parameter/hsm/app"
+
+
+class OneEntry(KeyringBackend):
+    """Counts as an encrypted keyring because of its module name."""
+
+    __module__ = "keyring.backends.SecretService"
+    priority = 1.0
+    value = None
+
+    def get_password(self, service, username):
+        return self.value
+
+    def set_password(self, service, username, password):
+        self.value = password
+
+
+@pytest.fixture
+def entry():
+    before = keyring.get_keyring()
+    backend = OneEntry()
+    keyring.set_keyring(backend)
+    yield backend
+    keyring.set_keyring(before)
+
+
+def in_aws(place: str, client, regions: list[str] | None = None) -> AwsPassword:
+    def connect(service, region):
+        if regions is not None:
+            regions.append(region)
+        return client
+
+    identity = SimpleNamespace(caller=lambda: SimpleNamespace(account=OWN))
+    aws = SimpleNamespace(client=connect, plane=SimpleNamespace(region="us-east-1"), identity=lambda: identity)
+    return AwsPassword(aws, aws_source(place), "ann")
+
+
+@pytest.mark.parametrize("kind", ["file", "keyring", "command", "aws"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "s3cret-pw ",
+        '"s3cret-pw"',
+        "s3cret\u200b-pw",
+        "s3cret\x07-pw",
+        '{"password": "s3cret-pw"',
+        "{password: s3cret-pw}",
+        '{"password" "s3cret-pw"}',
+        '{\n"pw": "s3cret-pw"\n}',
+        '["s3cret-pw"]',
+    ],
+)
+def test_a_mistake_is_refused_in_every_place(kind: str, value: str, tmp_path: Path, entry) -> None:
+    write_private(tmp_path / "pin", value.encode())
+    entry.value = value
+    sources = {
+        "file": Source(SourceKind.FILE, (str(tmp_path / "pin"),)),
+        "keyring": Source(SourceKind.KEYRING, ("hsmctl", "ann")),
+        "command": Source(SourceKind.COMMAND, ("printf", "%s", value)),
+        "aws": Source(SourceKind.SECRETS_MANAGER, ("hsm/app",)),
+    }
+    with pytest.raises(UsageError) as refused:
+        read_secret(sources[kind], lambda: password_in(value, "ann", "secret"))
+    assert "s3cret" not in str(refused.value) + refused.value.hint
+
+
+@pytest.mark.parametrize("value", ["{s3cret-pw", '{"s3cret', "[s3cret]", "two words"])
+def test_an_unusual_password_is_used(value: str) -> None:
+    assert password_in(value, "ann", "secret").reveal() == value
+
+
+def test_an_exact_command_is_not_checked(tmp_path: Path) -> None:
+    source = parse_source({"command": ["printf", " pin"], "exact": True}, "password", tmp_path)
+    assert read_secret(source, pytest.fail).reveal() == " pin"
+    with pytest.raises(UsageError):
+        parse_source({"command": ["printf", " pin"], "exact": "yes"}, "password", tmp_path)
+
+
+def test_json_from_cat_is_not_taken_for_the_password(tmp_path: Path) -> None:
+    (tmp_path / "mounted").write_text('{"password": "s3cret-pw"}')
+    with pytest.raises(UsageError, match="JSON"):
+        read_secret(Source(SourceKind.COMMAND, ("cat", str(tmp_path / "mounted"))), pytest.fail)
+
+
+def test_a_flawed_keyring_entry_is_not_taken_for_an_empty_one(entry) -> None:
+    entry.value = "s3cret-pw "
+    with pytest.raises(UsageError):
+        PasswordKeyring("hsmctl", "ann").put(Secret("another-pw"))
+    assert entry.value == "s3cret-pw "
+
+
+def test_the_advice_for_a_mounted_secret_works(tmp_path: Path) -> None:
+    path = tmp_path / 'my "pin"'
+    path.write_text("s3cret-pw\n")
+    path.chmod(0o440)
+    with pytest.raises(Denied) as refused:
+        read_secret(Source(SourceKind.FILE, (str(path),)), pytest.fail)
+    words = json.loads(refused.value.hint.partition("command = ")[2].partition(" }")[0])
+    assert read_secret(parse_source({"command": words}, "", tmp_path), pytest.fail).reveal() == "s3cret-pw"
+
+
+@pytest.mark.parametrize(
+    ("members", "field"),
+    [
+        ({"HSM_USER": "ann", "HSM_PASSWORD": "old-pw"}, ""),
+        ({"Username": "ann", "Password": "old-pw"}, ""),
+        ({"username": "bob", "password": "bobs-pw", "ann": "old-pw"}, "ann"),
+        ({"CLOUDHSM_PIN": "ann:old-pw"}, "CLOUDHSM_PIN"),
+    ],
+)
+def test_other_fields_are_read_and_keep_their_names(members: dict[str, str], field: str) -> None:
+    old = json.dumps(members)
+    assert password_in(old, "ann", "secret", field).reveal() == "old-pw"
+    assert with_password(old, "ann", Secret("new-pw"), field) == old.replace("old-pw", "new-pw")
+
+
+@pytest.mark.parametrize(
+    ("value", "field", "why"),
+    [
+        ('{"db_pw": "s3cret", "s3cret!": ""}', "", "no field password, only db_pw$"),
+        ('{"password": "s3cret"}', "pin", "no field pin, only password"),
+        ("s3cret", "pin", "not a JSON object"),
+        ('{"password": 12345678}', "", "not a string"),
+        ('{"password": "s3cret\\n"}', "", "whitespace"),
+        ('{"HSM_USER": "bob", "HSM_PASSWORD": "s3cret"}', "", "username is not ann"),
+        ('{"username": "bob", "password": "s3cret"}', "password", "username is not ann"),
+    ],
+)
+def test_a_secret_without_this_users_password_names_the_cause(value: str, field: str, why: str) -> None:
+    with pytest.raises(UsageError, match=why):
+        password_in(value, "ann", "secret", field)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "changeme",
+        "CHANGE_ME_123",
+        "REPLACE-ME",
+        "placeholder",
+        "dummy-value",
+        "Password1!",
+        "<admin password>",
+        "${var.password}",
+        "xxxxxxxx",
+        "12345678",
+    ],
+)
+def test_placeholders_are_recognized(value: str) -> None:
+    assert is_placeholder(value)
+
+
+def test_real_passwords_are_no_placeholders() -> None:
+    assert not any(map(is_placeholder, [new_password().reveal(), "correct horse", "80417395", "r7Kq-password"]))
+
+
+@pytest.mark.parametrize("value", ["changeme", "short"])
+def test_what_must_not_be_set_is_refused_when_the_plan_is_made(value: str, tmp_path: Path) -> None:
+    write_private(tmp_path / "ann", value.encode())
+    words = ("user", "create", "ann", "--role", "crypto-user", "--sink", f"file:{tmp_path}/ann", "--dry-run")
+    ran = hsmctl(world.World(), *words, folder=tmp_path)
+    assert ran.code == 2
+    assert f"file {tmp_path}/ann" in ran.err
+
+
+def test_a_parameter_is_saved_by_its_name_in_the_region_of_its_arn() -> None:
+    stored = MemorySecrets()
+    regions = []
+    in_aws(f"ssm:{PARAMETER_ARN}", stored, regions).put(Secret("s3cret-pw"))
+    assert list(stored.parameters) == ["/hsm/app"]
+    assert set(regions) == {"eu-west-1"}
+
+
+def test_another_accounts_parameter_is_not_saved_in_this_account() -> None:
+    stored = MemorySecrets()
+    with pytest.raises(Denied, match="belongs to account 444455556666"):
+        in_aws(f"ssm:{PARAMETER_ARN.replace(OWN, '444455556666')}", stored).put(Secret("s3cret-pw"))
+    assert not stored.parameters
+
+
+@pytest.mark.parametrize(
+    ("message", "about_key"),
+    [
+        ("Access to KMS is not allowed", True),
+        ("User: ann is not authorized to perform: kms:Decrypt on resource: key", True),
+        ("User: role/kms is not authorized to perform: secretsmanager:GetSecretValue on resource: kmsuser", False),
+    ],
+)
+def test_a_refusal_by_the_kms_key_gets_advice_about_the_key(message: str, about_key: bool) -> None:
+    def refuse(**_):
+        error = {"Code": "AccessDeniedException", "Message": message}
+        raise ClientError({"Error": error, "ResponseMetadata": {"HTTPStatusCode": 400}}, "")
+
+    with pytest.raises(Denied) as refused:
+        in_aws("secretsmanager:hsm/app", SimpleNamespace(get_secret_value=refuse)).read()
+    assert ("key policy" in refused.value.hint) == about_key
+
+
+@pytest.mark.parametrize(
+    ("place", "resources"),
+    [
+        (f"secretsmanager:{SECRET_ARN}#pin", (SECRET_ARN, f"{SECRET_ARN}-??????")),
+        (f"ssm:{PARAMETER_ARN}:3", (PARAMETER_ARN,)),
+        ("ssm:/hsm/app:live", ("arn:aws:ssm:*:*:parameter/hsm/app",)),
+    ],
+)
+def test_a_policy_names_what_iam_compares(place: str, resources: tuple[str, ...]) -> None:
+    context = replace(world.lab_context(), password=aws_source(place))
+    (statement,) = password_statements(PolicyRole.VIEWER, PolicyScope(), context)
+    assert statement.resources == resources
+
+
+@pytest.mark.parametrize(
+    ("place", "readable"),
+    [
+        (f"secretsmanager:{SECRET_ARN}", True),
+        (f"secretsmanager:{SECRET_ARN}-Ab3dEf#pin", True),
+        ("secretsmanager:hsm/{cluster}/app", True),
+        (f"ssm:{PARAMETER_ARN}", True),
+        ("ssm:app", True),
+        ("ssm:/hsm/app:3", True),
+        ("ssm:/aws/reference/secretsmanager/hsm/app@prod", True),
+        ("ssm:hsm/app", False),
+        ("ssm:/hsm/my app", False),
+        (f"ssm:{SECRET_ARN}", False),
+        (f"secretsmanager:{PARAMETER_ARN}", False),
+        (f"secretsmanager:{SECRET_ARN}:password::", False),
+    ],
+)
+def test_only_names_that_aws_cannot_read_are_a_problem(place: str, readable: bool) -> None:
+    assert (not name_problem(aws_source(place))) == readable
+
+
+def try_login(folder: Path, password: Secret, tried: list[str]) -> None:
+    """A login to an HSM that accepts only `new-pw`."""
+    gate = FileBreaker(folder, SystemClock()).gate
+    with suppress(Denied), gate(Replica(name="hsm-1"), Login("ann", password), time.monotonic() + 20):
+        tried.append(password.reveal())
+        if password.reveal() != "new-pw":
+            raise PinRefused("hsm-1")
+
+
+def test_a_refused_password_is_read_again_but_not_tried_again(tmp_path: Path) -> None:
+    stored = ["old-pw", "old-pw", "new-pw"]
+    cache = SecretCache()
+    tried = []
+    for _ in range(4):
+        password = cache.of(Source(SourceKind.PARAMETER, ("/ann",)), "ann", lambda _: Secret(stored.pop(0)))
+        try_login(tmp_path, password, tried)
+    assert tried == ["old-pw", "new-pw", "new-pw"]
+
+
+def test_a_prompt_or_a_descriptor_is_not_read_again(tmp_path: Path) -> None:
+    reader, writer = os.pipe()
+    os.write(writer, b"old-pw")
+    os.close(writer)
+    for source in (Source(SourceKind.PROMPT), Source(SourceKind.FD, (str(reader),))):
+        cache = SecretCache()
+        password = cache.of(source, "ann", lambda _: Secret("old-pw"))
+        try_login(tmp_path, password, [])
+        assert cache.of(source, "ann", pytest.fail) is password
+    os.close(reader)
