@@ -415,8 +415,10 @@ class Connection:
         if self._user is not None:
             return self._user
         owner = self.login_entry(replica)
-        prompt = Prompt(PromptKind.PASSWORD, self.login_name(replica))
-        return _login(owner.user, self.secret(owner.password or Source(SourceKind.PROMPT), prompt, replica.cluster_id))
+        source = owner.password or Source(SourceKind.PROMPT)
+        # The username in a secret is compared with this name.
+        name = owner.user if owner.user and source.in_aws else self.login_name(replica)
+        return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
 
     def login_name(self, replica: Replica) -> str:
         """Whose password a replica gets. A typed one is reused by this name, so unrelated tokens never share it."""
@@ -473,7 +475,10 @@ class Connection:
         """A secret that is read once for each change: from where the cluster's password is kept, else typed."""
         known = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
         source = self.context_of(cluster).password_source(prompt.owner) if known else None
-        return self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
+        secret = self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
+        if is_stored(source):
+            _check_without_user(prompt.owner, secret)
+        return secret
 
     def _cached(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """What is typed for one cluster is never used for another."""
@@ -564,11 +569,21 @@ def _login(user: str, password: Secret) -> Login:
     """The crypto user with its password.
 
     Raises:
-        UsageError: the password is the whole PIN of PKCS#11, `user:password`, which would cost a login attempt.
+        UsageError: as `_check_without_user`.
     """
     from hsmctl.token.login import Login
 
-    if user and password.reveal().startswith(f"{user}:"):
-        why = f"not used, because it begins with '{user}:' and hsmctl adds the user name itself"
-        raise UsageError(f"password of {user}", why, "write only the password")
+    if user:
+        _check_without_user(user, password)
     return Login(user, password)
+
+
+def _check_without_user(user: str, password: Secret) -> None:
+    """Refuse a whole PIN of PKCS#11, `user:password`, which would cost a login attempt."""
+    if password.reveal().startswith(f"{user}:"):
+        why = f"not used, because it begins with '{user}:' and hsmctl adds the user name itself"
+    elif ":" in password.reveal():
+        why = "not used, because it has a colon, which no CloudHSM password has"
+    else:
+        return
+    raise UsageError(f"password of {user}", why, "write only the password")

@@ -17,6 +17,7 @@ from typing import Self, assert_never, final
 from weakref import WeakValueDictionary
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.home_paths import at_home
 from hsmctl.base.password_flaws import looks_like_json, stray_characters
 from hsmctl.base.text_file import decoded, read_limited
 from hsmctl.base.text_format import shell_word
@@ -237,7 +238,7 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
         case {"prompt": True, **rest} if not rest:
             return Source(SourceKind.PROMPT)
         case {"file": str(path), **rest} if path and not rest:
-            return Source(SourceKind.FILE, (str(folder / Path(path).expanduser()),))
+            return Source(SourceKind.FILE, (str(folder / at_home(path)),))
         case {"fd": int(number), **rest} if not isinstance(number, bool) and number >= 0 and not rest:
             return Source(SourceKind.FD, (str(number),))
         case {"keyring": [str(service), str(user)], **rest} if not rest:

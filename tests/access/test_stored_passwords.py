@@ -269,6 +269,22 @@ def test_only_names_that_aws_cannot_read_are_a_problem(place: str, readable: boo
     assert (not name_problem(aws_source(place))) == readable
 
 
+@pytest.mark.parametrize("value", ["admin:s3cret-pw", "bob:s3cret-pw"])
+def test_a_whole_pin_in_an_admins_file_costs_no_login(value: str, tmp_path: Path) -> None:
+    write_private(tmp_path / "admin", value.encode())
+    outside = world.World(keys=())
+    context = replace(world.lab_context(), passwords={"admin": Source(SourceKind.FILE, (str(tmp_path / "admin"),))})
+    words = ("user", "delete", "crypto_user", "--confirm", world.CLUSTER[-6:])
+    ran = hsmctl(outside, *words, context=context, folder=tmp_path)
+    assert "write only the password" in ran.err
+    assert outside.consoles.cluster.attempts == []
+
+
+def test_the_home_of_an_unknown_user_is_a_folder_of_that_name(tmp_path: Path) -> None:
+    source = parse_source({"file": "~no-such-user/pin"}, "password", tmp_path)
+    assert source.where == (str(tmp_path / "~no-such-user/pin"),)
+
+
 def try_login(folder: Path, password: Secret, tried: list[str]) -> None:
     """A login to an HSM that accepts only `new-pw`."""
     gate = FileBreaker(folder, SystemClock()).gate
