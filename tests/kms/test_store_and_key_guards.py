@@ -1,0 +1,98 @@
+"""Each condition of creating and moving a key store and of deleting a KMS key, alone."""
+
+from dataclasses import replace
+
+import pytest
+from support.cluster.plan_world import STORE
+from support.world import CLUSTER, NOW, three_hsms
+
+from hsmctl.app.plans import playbook_of
+from hsmctl.aws.cluster import Certificates
+from hsmctl.base.errors import Conflict
+from hsmctl.change.storage import Hold
+from hsmctl.kms.key_reading import KmsKeyReader
+from hsmctl.kms.keys import KmsKeys
+from hsmctl.kms.rules.preflight import account_requirements, same_history
+
+OURS = replace(three_hsms(), certificates=Certificates(cluster="our certificate"))
+CLONE = replace(OURS, cluster_id="cluster-clone")
+STRANGER = replace(OURS, cluster_id="cluster-stranger", certificates=Certificates(cluster="another certificate"))
+
+
+@pytest.mark.parametrize(
+    ("used", "stores", "allowed"),
+    [(OURS, 1, False), (CLONE, 1, False), (STRANGER, 9, True), (STRANGER, 10, False)],
+    ids=["this cluster", "a clone", "nine others", "ten others"],
+)
+def test_a_cluster_and_its_clones_have_one_key_store_and_a_region_ten(used, stores, allowed):
+    existing = [replace(STORE, cluster_id=used.cluster_id)] * stores
+    requirements = account_requirements(OURS, existing, [OURS, CLONE, STRANGER])
+    assert all(requirement.holds for requirement in requirements) is allowed
+
+
+def test_clusters_without_certificates_are_no_clones():
+    assert not same_history(three_hsms(), three_hsms())
+
+
+@pytest.mark.parametrize("ports", [{"FromPort": 2224}, {"ToPort": 2224}])
+@pytest.mark.parametrize("direction", ["IpPermissions", "IpPermissionsEgress"])
+def test_the_security_group_must_allow_every_port_in_both_directions(world, direction, ports):
+    world.group[direction] = [{**world.group[direction][0], **ports}]
+    assert "blocks TCP 2223-2225" in world.run("kms store create orders", 5).err
+
+
+def test_one_rule_for_all_addresses_among_others_opens_the_security_group(world):
+    ssh = {"IpProtocol": "tcp", "FromPort": 22, "ToPort": 2225, "IpRanges": [{"CidrIp": "192.0.2.0/24"}]}
+    world.group["IpPermissionsEgress"] = [ssh, {"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]
+    world.run("kms store create orders --dry-run")
+
+
+def test_a_name_that_is_taken_does_not_replace_the_password_of_kms(world):
+    world.connected()
+    users = str(world.consoles.cluster.users)
+    assert "key store orders exists" in world.run("kms store create orders", 5).err
+    assert str(world.consoles.cluster.users) == users
+
+
+@pytest.fixture
+def arn(world):
+    """A disabled key that was not used for 30 days."""
+    arn = world.connected().data("kms key create --alias invoices")["found"]["arn"]
+    world.run("kms key disable invoices")
+    world.clock.sleep(31 * 86_400)
+    return arn
+
+
+def state(world, arn):
+    return world.client.describe_key(KeyId=arn)["KeyMetadata"]["KeyState"]
+
+
+@pytest.mark.parametrize("meanwhile", ["not disabled", "on hold"])
+def test_a_key_that_was_enabled_or_put_on_hold_after_the_plan_is_not_deleted(world, arn, meanwhile):
+    connection = world.hsmctl()
+    plan = connection.use(KmsKeys).delete(connection.use(KmsKeyReader).find(arn), 7)
+    assert plan.unmet == ()
+    if meanwhile == "on hold":
+        world.estate.held[CLUSTER] = Hold(cluster_id=CLUSTER, reason="audit", set_at=NOW, set_by="ops")
+    else:
+        world.client.enable_key(KeyId=arn)
+    with pytest.raises(Conflict, match=meanwhile):
+        list(connection.operations.apply(plan, playbook_of(connection, "kms")))
+    assert state(world, arn) != "PendingDeletion"
+
+
+@pytest.mark.parametrize("lost", ["lost_requests", "lost_answers"])
+def test_an_interrupted_deletion_is_scheduled_once(world, arn, lost):
+    delete = f"kms key delete invoices --confirm {arn[-6:]}"
+    getattr(world, lost).add("ScheduleKeyDeletion")
+    world.run(delete, 3)
+    world.resume()
+    assert "its state is PendingDeletion" in world.run(f"{delete} --now again", 5).err
+    assert [operation for operation, _ in world.requests].count("ScheduleKeyDeletion") == 1
+
+
+def test_a_key_that_is_neither_in_a_key_store_nor_imported_is_left_alone(world, arn):
+    connection = world.hsmctl()
+    ordinary = replace(connection.use(KmsKeyReader).find(arn), origin="AWS_KMS")
+    with pytest.raises(Conflict, match="neither in a CloudHSM key store nor imported"):
+        connection.use(KmsKeys).delete(ordinary, 7)
