@@ -15,6 +15,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
+from hsmctl.base.settings_clusters import PLACEHOLDER
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.uses import Uses
@@ -58,6 +59,9 @@ class Passwords(Service):
         Raises:
             UsageError: no password can be saved there.
         """
+        if PLACEHOLDER in place:
+            why = f"{PLACEHOLDER} is replaced only in the context, and only where the cluster is known"
+            raise UsageError(place, why, "write the cluster's name in its place")
         source = aws_source(place)
         return AwsPassword(self.aws, source, user) if source else password_storage(place)
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from hsmctl.base.secret import PENDING_SUFFIX, REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
+from hsmctl.base.settings_clusters import every_variant, filled
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, Statement
 from hsmctl.host.rules.user import KMS_USER
 
@@ -25,16 +26,11 @@ def password_statements(
     """What a role needs for the passwords that are in AWS; those `named` can be read and saved.
 
     Every role that uses keys reads the crypto users' passwords. A provisioner reads and saves all of them, break-glass
-    reads all, and the role kms reads all and saves that of kmsuser.
+    reads all, and the role kms reads all and saves that of kmsuser. That holds for every cluster.
     """
-    others = (context.passwords.get(user.lower()) for user in context.crypto_users)
-    users = [context.password, *others, *(token.password for token in context.tokens)]
-    logins = [] if role is PolicyRole.BACKUP else users
-    saved = {
-        PolicyRole.PROVISIONER: [context.password, *context.passwords.values()],
-        PolicyRole.KMS: [context.passwords.get(KMS_USER)],
-    }.get(role, [])
-    read = [*logins, *(context.passwords.values() if role in _SETTERS else ()), *named]
+    clusters = [filled(variant, "*") for variant in every_variant(context)]
+    saved = [source for settings in clusters for source in _saved(role, settings)]
+    read = [*(source for settings in clusters for source in _read(role, settings)), *named]
 
     def arns(kind: SourceKind, sources: Sequence[Source | None], suffix: str = "") -> tuple[str, ...]:
         of_kind = [source for source in sources if source and source.kind is kind]
@@ -56,6 +52,23 @@ def password_statements(
     ):
         if resources:
             yield Statement(sid=sid, actions=actions, resources=resources)
+
+
+def _read(role: PolicyRole, context: Context) -> Iterator[Source | None]:
+    if role is not PolicyRole.BACKUP:
+        yield context.password
+        yield from (context.passwords.get(user.lower()) for user in context.crypto_users)
+        yield from (token.password for token in context.tokens)
+    if role in _SETTERS:
+        yield from context.passwords.values()
+
+
+def _saved(role: PolicyRole, context: Context) -> list[Source | None]:
+    if role is PolicyRole.PROVISIONER:
+        return [context.password, *context.passwords.values()]
+    if role is PolicyRole.KMS:
+        return [context.passwords.get(KMS_USER)]
+    return []
 
 
 def _resources(source: Source, scope: PolicyScope) -> tuple[str, ...]:

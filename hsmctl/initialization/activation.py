@@ -57,7 +57,8 @@ class Activations(Service):
             Conflict: the cluster is not INITIALIZED, or a storage place is not empty.
             UsageError: a storage place is missing, both are the same, or the second admin's name is invalid.
         """
-        first, second = self.use(Passwords).place(FIRST_ADMIN, first), self.use(Passwords).place(name.lower(), second)
+        first = self.use(Passwords).place(FIRST_ADMIN, first, cluster)
+        second = self.use(Passwords).place(name.lower(), second, cluster)
         self._check(cluster, first, second, name)
         steps = (
             self._writing("first", FIRST_ADMIN, first),
@@ -110,7 +111,7 @@ class Activations(Service):
     def _fix(self, cluster: Cluster, error: HsmctlError) -> str:
         """The command that a new client host needs, else the error's own advice."""
         with suppress(HsmctlError):
-            state = self.connection.clients.look(self.use(CliActivation).host)
+            state = self.connection.clients.look(self.use(CliActivation).host(cluster))
             if not has_addresses(state, cluster) or not all(state.ca_files.values()):
                 ca = "" if self.connection.context_of(cluster).customer_ca else " --ca FILE"
                 return f"hsmctl client fix {shell_word(state.host)} --cluster {cluster.cluster_id}{ca}"
@@ -139,7 +140,7 @@ class Activations(Service):
         return {} if found.get("digest") in (None, password.fingerprint(_DIGEST_KEY)) else None
 
     def _activate(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = self._read(SavedPassword.of(step.inputs).sink, FIRST_ADMIN)
+        password = self._read(SavedPassword.of(step.inputs).sink, FIRST_ADMIN, found)
         yield "cluster activate"
         self.use(CliActivation).activate(self.account.cluster(found["cluster_id"]), password)
         return {}
@@ -150,13 +151,14 @@ class Activations(Service):
     def _prove(self, step: Step, found: StepResults) -> Wait[StepResults]:
         admin = AdminLogin.of(step.inputs)
         yield f"testing the login of {admin.name}"
-        password = self._read(admin.sink, admin.name)
+        password = self._read(admin.sink, admin.name, found)
         self.use(CliActivation).login(self.account.cluster(found["cluster_id"]), admin.name, password)
         return {}
 
     def _create(self, step: Step, found: StepResults) -> Wait[StepResults]:
         new = NewAdmin.of(step.inputs)
-        first_password, password = self._read(new.admin_sink, FIRST_ADMIN), self._read(new.sink, new.name)
+        first_password = self._read(new.admin_sink, FIRST_ADMIN, found)
+        password = self._read(new.sink, new.name, found)
         yield f"creating {new.name}"
         cluster = self.account.cluster(found["cluster_id"])
         self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new.name, password)
@@ -166,8 +168,8 @@ class Activations(Service):
         admins = self.use(CliActivation).admins(self.account.cluster(found["cluster_id"]))
         return {} if AdminLogin.of(step.inputs).name in admins else None
 
-    def _read(self, sink: str, user: str) -> Secret:
-        return self.use(Passwords).saved(sink, user)
+    def _read(self, sink: str, user: str, results: StepResults) -> Secret:
+        return self.use(Passwords).saved(sink, user, results["cluster_id"])
 
     def _storage(self, step: Step) -> PasswordStorage:
         saved = SavedPassword.of(step.inputs)

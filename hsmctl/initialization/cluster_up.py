@@ -131,7 +131,7 @@ class ClusterUp(Service):
             Conflict: the cluster cannot be completed, or the context has no client host.
         """
         found = self.find(request.name)
-        host = self.use(CliActivation).host
+        host = self.use(CliActivation).host(found or request.name)
         new = replace(request.new, mode=request.new.mode or "FIPS", tags={**request.new.tags, "Name": request.name})
         creation = () if found else self.use(Clusters).plan_create(new, request.waivers).preconditions
         subnets = () if found else self.use(AwsClusterPlacement).subnets(new.subnets)
@@ -222,7 +222,7 @@ class ClusterUp(Service):
             fix = ADD_CRYPTO_USER
             raise UsageError("no crypto user", f"context {context.name} has no crypto user with a password", fix)
         name, second = check_name(context.user), check_name(request.second_admin)
-        first = passwords.place(FIRST_ADMIN, request.sink)
+        first = passwords.place(FIRST_ADMIN, request.sink, cluster)
         if not first and self.connection.in_lab:
             beside = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
             first = passwords.place_of(beside, FIRST_ADMIN)
@@ -232,7 +232,7 @@ class ClusterUp(Service):
             )
             raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
         wanted = [(FIRST_ADMIN, Role.ADMIN, first)]
-        if place := passwords.place(second, request.second_sink):
+        if place := passwords.place(second, request.second_sink, cluster):
             wanted.append((second, Role.ADMIN, place))
         wanted.append((name, Role.CRYPTO_USER, passwords.place_of(context.password, name)))
         places = [place for _, _, place in wanted if ":" in place]
@@ -243,17 +243,20 @@ class ClusterUp(Service):
             )
         known = self.use(UserAccounts).list(cluster, host).users if ready and cluster.active_hsms and not fresh else ()
         admin, *others = (
-            PlannedUser(name=name, role=role, sink=place, host=host, kept=self._kept(name, place) if fresh else "")
+            PlannedUser(
+                name=name, role=role, sink=place, host=host, kept=self._kept(name, place, cluster) if fresh else ""
+            )
             for name, role, place in wanted
         )
         return admin, tuple(user for user in others if user.name not in {each.name for each in known})
 
-    def _kept(self, user: str, place: str) -> str:
+    def _kept(self, user: str, place: str, cluster: Cluster) -> str:
         if not place:
             return f"ask for the new password of {user}"
         passwords = self.use(Passwords)
-        does = "use the password of {} that is in" if passwords.has(place, user) else "save a new password of {} in"
-        return f"{does.format(user)} {passwords.says(place, user)}"
+        if passwords.has(place, user, cluster):
+            return f"use the password of {user} that is in {passwords.says(place, user)}"
+        return f"save a new password of {user} in {passwords.says(place, user)}"
 
     def _peers(self, cluster: Cluster, request: UpRequest, host: str) -> tuple[str, ...]:
         """Whom the security group is to allow: those named, else the client host if the plan creates the cluster.

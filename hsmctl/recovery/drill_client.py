@@ -47,7 +47,7 @@ class DrillReader(Service):
             config = self._configure(host, cluster, source, own_file=own_file)
             with self.connection.console.open(cluster.cluster_id, host, config) as console:
                 _check_connected(console, cluster)
-                return self._contents(console)
+                return self._contents(console, source)
         finally:
             with suppress(HsmctlError):  # a later step tries again, after the HSMs are deleted
                 self.unconfigure(host, cluster.cluster_id, own_file=own_file)
@@ -70,10 +70,11 @@ class DrillReader(Service):
         self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[index]))
         return ""
 
-    def _contents(self, console: CliConsole) -> RestoredContents:
+    def _contents(self, console: CliConsole, source: str) -> RestoredContents:
+        """A restored cluster has the users and passwords of its source."""
         users = user_entries(console.users())
         try:
-            with console.login(crypto_user(self.connection), Role.CRYPTO_USER) as session:
+            with console.login(crypto_user(self.connection, source), Role.CRYPTO_USER) as session:
                 keys, total = session.keys()
         except HsmctlError as error:
             return RestoredContents(users=users, unread=str(error))

@@ -14,6 +14,7 @@ from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
+from hsmctl.base.settings_clusters import every_variant
 from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.change.rules.operation import StepState
@@ -177,7 +178,8 @@ def _sections(
 
 def _context_lines(context: Context, width: int) -> Iterator[Spans]:
     """Show what the context supplies, what the form asks for, and what must be added to the configuration first."""
-    lab, user = context.kind is ContextKind.LAB, context.user if context.password else ""
+    lab = context.kind is ContextKind.LAB
+    user = ", ".join(dict.fromkeys(own.user for own in every_variant(context) if own.user and own.password))
     needed = (
         ("Changes", "" if context.read_only or not context.name else "allowed after you confirm", _WRITABLE),
         ("Client host", context.clients[0].name if context.clients else "", ADD_CLIENT),

@@ -10,7 +10,6 @@ from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from itertools import islice
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.state.background_threads import call
@@ -41,6 +40,7 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, NextStep, StepAction
@@ -369,4 +369,4 @@ def _write(connection: Connection, name: str, cluster: Cluster, report: Report |
         clusters=(cluster,),
         history=connection.history.checks(None, now - HISTORY),
     )
-    return write(Path(name).expanduser().absolute(), report, made, names=False)
+    return write(at_home(name).absolute(), report, made, names=False)

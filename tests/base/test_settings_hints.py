@@ -25,7 +25,7 @@ KEYS = {
 
 @pytest.mark.parametrize("table", KEYS)
 def test_every_key_has_an_example_that_is_accepted(table: str, tmp_path: Path) -> None:
-    assert set(EXAMPLES[table]) == set(KEYS[table]) - {*ENTRIES, *(["cluster"] if table == "context" else [])}
+    assert set(EXAMPLES[table]) == set(KEYS[table]) - ({*ENTRIES, "cluster"} if table == "context" else set())
     keys = [key for key in EXAMPLES[table] if key != "exec"]
     lines = hint_lines(toml_hint("add", *keys, table=table), "eu prod")[1:]
     if table == "cluster":

@@ -37,7 +37,9 @@ class FakeActivation:
     passwords: dict[str, str] = field(default_factory=dict)
     logins: list[str] = field(default_factory=list)
     activations: int = 0
-    host: str = "app1"
+
+    def host(self, cluster: Cluster) -> str:
+        return "app1"
 
     def activate(self, cluster: Cluster, password: Secret) -> None:
         if self.passwords:

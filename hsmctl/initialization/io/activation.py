@@ -49,14 +49,13 @@ class CliActivation(Service):
     def _console(self, cluster: Cluster) -> AbstractContextManager[CliConsole]:
         return self.connection.console.open(cluster.cluster_id)
 
-    @property
-    def host(self) -> str:
-        """The client host to configure for a new cluster.
+    def host(self, cluster: Cluster | str) -> str:
+        """The client host to configure for a new cluster; a text is the name of one that has yet to be created.
 
         Raises:
-            Conflict: the context has no client host.
+            Conflict: the context has no client host for it.
         """
-        found = next(iter(self.connection.consoles.names()), None)
+        found = next(iter(self.connection.host_names(cluster)), None)
         if found is None:
             raise Conflict(
                 "no client host",

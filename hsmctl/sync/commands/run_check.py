@@ -50,7 +50,8 @@ def checked(
 
     report = connection.use(ReplicaChecks).check(replicas, seconds=left, nonce=nonce(), heard=heard)
     if connection.in_lab and not names:
-        remember_comparison(connection.history, report, connection.context.user, connection.clock.now())
+        user = connection.context_of(replicas[0].cluster_id if replicas else cluster).user
+        remember_comparison(connection.history, report, user, connection.clock.now())
     return report
 
 
