@@ -387,7 +387,8 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
 
 def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
     """What remains to be done afterwards: an approver must register again, and KMS must know its user's password."""
-    approver = f"{effects.loses} must register as an approver again afterwards: hsmctl quorum register {effects.loses}"
+    register = f"hsmctl quorum register {shell_word(effects.loses)}"
+    approver = f"{effects.loses} must register as an approver again afterwards: {register}"
     kms = "KMS needs this password before it can connect: hsmctl kms store repair --ask-password"
     return (*((approver,) if effects.loses else ()), *((kms,) if effects.user == KMS_USER else ()))
 

@@ -9,7 +9,7 @@ from hsmctl.aws.account import Account
 from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.text_format import numbered
+from hsmctl.base.text_format import numbered, shell_word
 from hsmctl.change.operation_run import OperationRun
 from hsmctl.change.operation_run import Playbook as Playbook
 from hsmctl.change.operation_run import Reader as Reader
@@ -76,7 +76,7 @@ class Operations:
         with self.locks.hold(operation.plan.target):
             operation = playbook.resumable(self.open_one(operation_id))
             if operation.destructive and not confirmed:
-                hint = f"--confirm {operation.confirmation}"
+                hint = f"--confirm {shell_word(operation.confirmation)}"
                 raise UsageError(operation_id, "an unfinished step cannot be undone and must be confirmed again", hint)
             self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
             yield from self._running(playbook.upgraded(self.open_one(operation_id)), playbook).events()

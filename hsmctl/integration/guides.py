@@ -8,6 +8,7 @@ from dataclasses import replace
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.findings import Finding, FindingLevel
+from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.rules.finding import bad, ok, unread, warn
@@ -49,7 +50,8 @@ class IntegrationGuides(Service):
         except HsmctlError as error:
             return unread("crypto user", error)
         if user is None or user.role == Role.ADMIN:
-            return bad("crypto user", f"the cluster has no crypto user {name}", f"hsmctl user create {name}")
+            fix = f"hsmctl user create {shell_word(name)}"
+            return bad("crypto user", f"the cluster has no crypto user {name}", fix)
         if not user.sound:
             return bad("crypto user", f"{name} is locked, or differs between HSMs", "hsmctl user list")
         return ok("crypto user", f"{name} exists and is not locked")

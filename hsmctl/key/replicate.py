@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import counted, shell_word, some
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -169,7 +169,8 @@ class KeyReplication(Service):
             "compared": f"references, attributes and sharing of all keys; check values of {checked:,}",
         }
         readable = self.connection.in_lab or {way.source, way.clone} <= {each.cluster for each in self.context.tokens}
-        return results | ({"next": f"hsmctl sync diff {way.source} {way.clone}"} if readable else {})
+        compare = f"hsmctl sync diff {shell_word(way.source)} {shell_word(way.clone)}"
+        return results | ({"next": compare} if readable else {})
 
     def _content(self, way: Replication, cluster_id: str) -> ClusterContent:
         cluster, login = self.account.anywhere(cluster_id), self._login(way, cluster_id)

@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, shell_word
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
@@ -105,7 +105,7 @@ class KeyCoverage(Service):
         active = len(self.account.anywhere(cluster_id).active_hsms)
         if connected < active:
             why = f"{console.host} is connected to {connected_hsms(connected, active)}"
-            return _unknown(why, f"hsmctl client check {console.host}")
+            return _unknown(why, f"hsmctl client check {shell_word(console.host)}")
         return Coverage(everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {counted(connected, 'HSM')}")
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, shell_word
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
@@ -72,7 +72,9 @@ def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
         why = "it is the user of this context" if user.name == owner else f"its role is {user.role}"
         return _failed(what, problem, why, "hsmctl user list")
     if shared and user.coverage != FULL:
-        return _failed(what, problem, "it is missing on at least one HSM", f"hsmctl user repair {user.name}")
+        return _failed(
+            what, problem, "it is missing on at least one HSM", f"hsmctl user repair {shell_word(user.name)}"
+        )
     return Precondition(what=what, holds=True, grade=Grade.REPORTED)
 
 
