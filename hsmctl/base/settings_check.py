@@ -15,6 +15,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.loopback import is_loopback
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings_clusters import ID_PREFIX, PLACEHOLDER, is_template
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
@@ -144,6 +145,8 @@ def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
             yield SettingProblem(key, str(error), error.hint)
     if source is not None and source.kind is SourceKind.COMMAND and shutil.which(source.where[0]) is None:
         yield SettingProblem(key, f"there is no program {source.where[0]}", "correct the command")
+    if source is not None and source.in_aws and (why := name_problem(source)):
+        yield SettingProblem(key, why, "correct the name")
 
 
 def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
