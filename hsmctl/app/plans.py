@@ -1,4 +1,4 @@
-"""What the plans of every area need from the other areas: warnings, their playbook, and the next command."""
+"""What plans need from other areas: warnings, the key check, their playbook, and the next command."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
     from hsmctl.cli.session import Session
+    from hsmctl.cluster.safety_checks import Waivers
 
 _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "backup": ("hsmctl.cluster.backups", "Backups"),
@@ -108,6 +109,13 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
 
     plan = connection.use(Timelines).warned(connection.use(Drift).warned(plan))
     return with_service_warnings(plan, connection.journal.records)
+
+
+def with_key_check(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
+    """The plan with the check that the HSMs which it deletes hold no last copy of a key."""
+    from hsmctl.sync.removal_check import RemovalCheck
+
+    return connection.use(RemovalCheck).guarded(plan, waivers)
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:

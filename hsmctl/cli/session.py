@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.account import Account
     from hsmctl.change.operations import Playbook
+    from hsmctl.change.rules.interlock import SafetyCheck
     from hsmctl.change.rules.plan import Plan
     from hsmctl.token.rules.replica import Replica
 
@@ -49,6 +50,8 @@ class Session:
     """Finds what runs the plans of a noun; only the command tree knows every area."""
     with_warnings: Callable[[Connection, Plan], Plan]
     """Adds what other areas have to say about a plan."""
+    with_key_check: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
+    """Adds the check for last copies of keys to a plan that deletes HSMs, with the operator's waivers."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
     """Finds the names of a kind that begin with a text, for the shell."""
     read_ahead: Callable[[Connection], None] = lambda _: None

@@ -66,8 +66,8 @@ class SafetyChecks(Service):
         return tuple(self._checked(key, cluster, nothing, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
-        """The readers that repeat each check before a step."""
-        return {str(key): self._read for key in SafetyCheck}
+        """The readers that repeat each check before a step; that for last copies is in `sync/removal_check.py`."""
+        return {str(key): self._read for key in SafetyCheck if key is not SafetyCheck.LAST_COPY}
 
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs have held the same number of token keys for some time."""

@@ -9,13 +9,14 @@ from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.initialization import Initializations
+from hsmctl.sync.removal_check import RemovalCheck
 
 
 class AllClusterSteps(Service):
-    """The steps of this area, and those for clusters and HSMs."""
+    """The steps of this area, and those for clusters and HSMs with the key check before a deletion."""
 
     def playbook(self) -> Playbook:
         """How to run them."""
-        usual = self.use(ClusterSteps).playbook()
+        usual = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         own = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
         return replace(usual, runners={**usual.runners, **own})

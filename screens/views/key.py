@@ -33,7 +33,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.key.keys import Listing
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 
 
@@ -156,6 +156,12 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
     ),
     _extra("LINT", lambda row: " ".join(dict.fromkeys(each.rule.rule_id for each in row.violations)), 150),
 )
+_RANDOM_COLUMNS = tuple(number for number, column in enumerate(_COLUMNS) if column.name in ("ID", "PRINT"))
+
+
+def _filter_cells(row: KeyRow) -> list[str]:
+    """The texts by which a filter marks a key; the table shows the id of a key without a label as its name."""
+    return [text(row.key.identity.label), *(column.text(row) for column in _COLUMNS[1:])]
 
 
 class KeyScreen(ClusterBaseScreen):
@@ -239,8 +245,14 @@ class KeyScreen(ClusterBaseScreen):
             self.update_header()
 
     def action_mark_all(self) -> None:
-        """Mark all keys shown, or unmark them if all are marked."""
-        self.keys_table.mark(self.keys_table.rows.shown)
+        """Mark all keys shown, or unmark them if all are marked; not those that the filter matches by chance."""
+        rows = self.keys_table.rows
+        selected = rows.shown
+        if rows.filter:
+            selected = [row for row in rows.shown if rows.filter.selects(_filter_cells(row), _RANDOM_COLUMNS)]
+        if by_chance := len(rows.shown) - len(selected):
+            self.warn(f"not marked: {counted(by_chance, 'key')} matched only by id or fingerprint; filter with id:HEX")
+        self.keys_table.mark(selected)
         self.update_header()
 
     def action_use(self) -> None:

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from hsmctl.screens.views.base_screen import BaseScreen
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
-PLAN_SECONDS = 120.0
+PLAN_SECONDS = 300.0
+"""A plan that deletes an HSM may list all keys twice."""
 """Time limit for making a plan, which reads safety checks from AWS and HSMs."""
 CANCELLED = "cancelled; nothing was changed"
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hsmctl.screens.state.key_rows import key_rows, list_keys
 from hsmctl.screens.state.sync_check import SyncCheck
@@ -61,6 +63,16 @@ async def test_filters_by_text_by_absence_and_by_column() -> None:
         await stage.press("escape", "slash")
         stage.app.post_message(Paste("type:128"))
         await stage.sees("1 of 3", "tls-old")
+
+
+async def test_mark_all_leaves_out_a_key_that_the_filter_matches_only_by_its_id() -> None:
+    payments = aes("payments")
+    payments = replace(payments, identity=payments.identity._replace(key_id=bytes.fromhex("db41")))
+    async with opened(World([payments, aes("db-old")])) as stage:
+        await stage.press("K", "slash", *"db", "enter")
+        await stage.sees("payments", "db-old")
+        await stage.press("m")
+        await stage.sees("1 marked", "not marked: 1 key")
 
 
 async def test_an_error_keeps_what_was_there_and_says_why() -> None:

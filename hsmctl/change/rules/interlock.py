@@ -13,6 +13,7 @@ class SafetyCheck(StrEnum):
     KEY_STORE = "key-store"
     COUNTS = "counts"
     MOST_KEYS = "richest"
+    LAST_COPY = "last-copy"
     SIZE = "size"
     ZONES = "zones"
     BACKUP = "backup"

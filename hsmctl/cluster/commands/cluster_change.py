@@ -205,7 +205,14 @@ def modify(
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--to", "total", type=click.IntRange(0), help="Total number of HSMs, spread evenly over the zones.")
 @click.option("--per-zone", "--per-az", "each", type=click.IntRange(0), help="Number of HSMs in each zone.")
-@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-degraded", "--allow-old-backup")
+@override_options(
+    "--allow-outage",
+    "--allow-single-az",
+    "--allow-unequal",
+    "--allow-last-copy",
+    "--allow-degraded",
+    "--allow-old-backup",
+)
 @changes
 def scale(
     session: Session, cluster: str | None, total: int | None, each: int | None, waivers: Waivers, options: ChangeOptions
@@ -219,7 +226,8 @@ def scale(
 
     def plan() -> Plan:
         found, hsms = session.connection.account.only(cluster), session.connection.use(Hsms)
-        return hsms.plan_scale(found, wanted_counts(found, total, each, hsms.old_addresses(found)), waivers)
+        scaling = hsms.plan_scale(found, wanted_counts(found, total, each, hsms.old_addresses(found)), waivers)
+        return session.with_key_check(session.connection, scaling, waivers)
 
     return run_change(session, options, plan)
 

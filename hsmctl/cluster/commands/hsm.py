@@ -76,7 +76,7 @@ def add_hsms(
 )
 @click.argument("hsms", type=Completed("hsm"), nargs=-1, required=True)
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the only cluster.")
-@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-old-backup")
+@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-old-backup")
 @changes
 def remove_hsms(
     session: Session, hsms: tuple[str, ...], cluster: str | None, waivers: Waivers, options: ChangeOptions
@@ -85,12 +85,13 @@ def remove_hsms(
 
     To swap a faulty HSM for a new one use `hsm replace`.
     """
-    return run_change(
-        session,
-        options,
-        lambda: session.connection.use(Hsms).plan_remove(session.connection.account.only(cluster), hsms, waivers),
-        reads_ahead=True,
-    )
+
+    def plan() -> Plan:
+        connection = session.connection
+        removal = connection.use(Hsms).plan_remove(connection.account.only(cluster), hsms, waivers)
+        return session.with_key_check(connection, removal, waivers)
+
+    return run_change(session, options, plan, reads_ahead=True)
 
 
 @verb(
@@ -106,7 +107,7 @@ def remove_hsms(
     is_flag=True,
     help="Delete the old HSM first and reuse its IP address. Needs 3 other ACTIVE HSMs.",
 )
-@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-degraded")
+@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-degraded")
 @changes
 def replace_hsm(
     session: Session, hsm: str, cluster: str | None, waivers: Waivers, options: ChangeOptions, *, keep_ip: bool
@@ -115,7 +116,8 @@ def replace_hsm(
 
     def plan() -> Plan:
         found = session.connection.account.only(cluster)
-        return session.connection.use(Hsms).plan_replace(found, hsm, waivers, keep_ip=keep_ip)
+        replacement = session.connection.use(Hsms).plan_replace(found, hsm, waivers, keep_ip=keep_ip)
+        return session.with_key_check(session.connection, replacement, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 

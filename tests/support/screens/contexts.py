@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.app.plans import playbook_of, with_warnings
+from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
@@ -25,6 +25,7 @@ def configured(folder: Path, *connections: Connection) -> OtherContexts:
         environ={"HSMCTL_CONFIG": str(file), "HSMCTL_STATE_HOME": str(folder), "HSMCTL_LAB_HOME": str(folder / "lab")},
         playbook=playbook_of,
         with_warnings=with_warnings,
+        with_key_check=with_key_check,
         connect=lambda settings, _: known[settings.context.name, settings.context.region],
     )
     return OtherContexts(command)

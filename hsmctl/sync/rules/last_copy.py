@@ -1,0 +1,174 @@
+"""Whether HSMs that are to be removed may hold the last copy of a key.
+
+Equal counts prove nothing: an HSM that has the only copy of one key and lacks another has as many keys as the others.
+AWS reports that a key is not on every HSM, but not where it is. So such a key is at risk unless the evidence shows that
+the removed HSMs lack it, or that a remaining one has it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from urllib.parse import quote
+
+from hsmctl.base.evidence import Grade
+from hsmctl.base.text_format import brief, instant
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.state.rules.past_check import KEYS, Cell, KnownProblem, PastCheck
+from hsmctl.sync.rules.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.known_problems import stored_finding
+
+LAST_COPY_WAIVER = "--allow-last-copy"
+UNCHECKED_WAIVER = "--allow-unequal"
+_ABSENT = (MISSING, LOST, HALF_DELETED)
+_SAME_VALUE = ("attributes", "sharing")
+"""The causes with which every HSM has the key's value."""
+_NAMED = 3
+
+
+@dataclass(frozen=True, kw_only=True)
+class LastCopyInputs(Inputs):
+    """What the check before a deletion needs."""
+
+    leaving: tuple[str, ...]
+    """The HSM of the step, and those that later steps delete."""
+    keys: tuple[str, ...] = ()
+    """The percent-encoded names of the keys at risk; a waiver covers these and no others."""
+    unchecked_reason: str = ""
+    """The operator's reason for going on if the keys cannot be checked."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyAtRisk:
+    """A key that may be lost, and the finding that shows it."""
+
+    name: str
+    says: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyRisks:
+    """What is known about the keys of the HSMs that are removed."""
+
+    keys: tuple[KeyAtRisk, ...] = ()
+    basis: str = ""
+    """What was checked, or why no check was run."""
+    failure: str = ""
+    """Why a check that should have run has not seen the keys of every HSM."""
+
+
+def at_risk_now(report: CoverageReport, leaving: Collection[str]) -> list[KeyAtRisk]:
+    """The keys of a new check whose last copy may be on these HSMs."""
+    remaining = {*report.evidence.active} - {*leaving}
+    if not {*leaving} <= report.evidence.zones.keys():
+        remaining = set()  # CloudHSM replaced one, and its replacement is deleted instead
+    risky = (finding for finding in report.findings if _is_at_risk(finding, leaving, remaining))
+    return [KeyAtRisk(finding.name, finding.sentence) for finding in risky]
+
+
+def at_risk_earlier(known: Sequence[KnownProblem], leaving: Collection[str]) -> Iterator[KeyAtRisk]:
+    """The same for stored problems. HSMs may have joined since, so none is taken to have a key."""
+    for problem in known:
+        if not problem.says or problem.subject.partition(" ")[0] != KEYS:
+            continue
+        finding = stored_finding(problem)
+        if finding is None or _is_at_risk(finding, leaving, ()):
+            name = finding.name if finding else problem.says
+            yield KeyAtRisk(name, f"{problem.says} (seen {instant(problem.at)})")
+
+
+def at_risk_in_history(
+    checks: Sequence[PastCheck], known: Sequence[KnownProblem], leaving: Collection[str], hsm_ids: Collection[str]
+) -> list[KeyAtRisk]:
+    """The same for the last check of keys if its problems are not stored here, as with a colleague's check."""
+    last = next((check for check in reversed(checks) if check.keys), None)
+    if last is None or last.well or any(problem.at >= last.at for problem in known):
+        return []
+    when = f"the sync check of {instant(last.at)}"
+    if not last.replicas:
+        return [KeyAtRisk(last.at.isoformat(), f"{when}: {last.says}")] if last.verdict == "not in sync" else []
+    troubles = [trouble for trouble in last.troubles if trouble.replica in hsm_ids]
+    lacking = {(trouble.identity, trouble.replica) for trouble in troubles if trouble.cell is Cell.MISSING}
+    names = (
+        str(trouble.identity)
+        for trouble in troubles
+        if trouble.cell in (Cell.MISSING, Cell.DIFFERENT)
+        and not all((trouble.identity, hsm_id) in lacking for hsm_id in leaving)
+    )
+    return [KeyAtRisk(name, f"Key {brief(name)} differed between HSMs in {when}") for name in dict.fromkeys(names)]
+
+
+def why_incomplete(report: CoverageReport, leaving: Collection[str]) -> str:
+    """What kept a check from seeing the keys of the ACTIVE HSMs and of those that are removed; else empty."""
+    evidence = report.evidence
+    if evidence.keys is None:
+        return (
+            evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or report.headline
+        )
+    if EvidenceLevel.LOGIN in evidence.failures:
+        return evidence.failures[EvidenceLevel.LOGIN]
+    needed = {*evidence.active} | ({*leaving} & {*evidence.degraded})
+    if (evidence.connected or 0) < len(needed):
+        return f"{evidence.host} is connected to {evidence.connected} of {len(needed)} HSMs"
+    for finding in report.findings:
+        if finding.kind is EvidenceKind.KEY and finding.severity is EvidenceSeverity.UNSEEN:
+            return finding.sentence
+    return ""
+
+
+def no_last_copy(cluster_id: str, risks: KeyRisks, inputs: LastCopyInputs) -> Precondition:
+    """No key is known to be only on the HSMs that are removed."""
+    names = tuple(sorted({quote(key.name, safe="", errors="replace") for key in risks.keys}))
+    base = Precondition(
+        key=SafetyCheck.LAST_COPY,
+        what="no key is known to be only on the HSMs to be removed",
+        problem="an HSM to be removed may hold the last copy of a key",
+        holds=False,
+        grade=Grade.INFERRED,
+        inputs=replace(inputs, keys=names).stored(),
+    )
+    check = f"hsmctl sync check {cluster_id}"
+    if risks.keys:
+        sentences = [key.says for key in risks.keys[:_NAMED]]
+        if more := len(risks.keys[_NAMED:]):
+            sentences.append(f"and {more:,} more")
+        fix = f"follow the steps of {check}, or {LAST_COPY_WAIVER} REASON if you accept losing these keys"
+        return replace(base, why="; ".join(sentences), fix=fix, waiver=LAST_COPY_WAIVER)
+    if risks.failure:
+        unknown = replace(
+            base,
+            what="the remaining HSMs hold every key",
+            unknown=True,
+            why=f"unknown: {risks.failure}",
+            fix=f"fix what {check} reports, or {UNCHECKED_WAIVER} REASON",
+            waiver=UNCHECKED_WAIVER,
+        )
+        return unknown.waived_by(inputs.unchecked_reason)
+    return replace(base, holds=True, why=risks.basis)
+
+
+def with_earlier_waiver(now: Precondition, planned: Precondition) -> Precondition:
+    """The repeated check, waived if the operator's reason was given for what it finds now."""
+    if now.met:
+        return now
+    accepted = {*LastCopyInputs.of(planned.inputs).keys}
+    if planned.waived and {*LastCopyInputs.of(now.inputs).keys} <= accepted:
+        return now.waived_by(planned.waived)
+    fix = f"resume when hsmctl sync check passes, or abandon the operation and start again with {now.waiver} REASON"
+    return replace(now, fix=fix)
+
+
+def _is_at_risk(finding: CoverageFinding, leaving: Collection[str], remaining: Collection[str]) -> bool:
+    if finding.kind is not EvidenceKind.KEY or finding.severity is not EvidenceSeverity.DRIFT:
+        return False
+    if finding.cause not in _ABSENT:
+        return finding.cause not in _SAME_VALUE
+    if {*leaving} <= {*finding.hsms}:
+        return False
+    # Without an HSM that is known to lack the key, the evidence says nothing about the others.
+    holders = {*remaining} - {*finding.hsms, *finding.candidates} if finding.hsms else set()
+    return not holders

@@ -1,0 +1,188 @@
+"""No HSM is deleted while it may hold the last copy of a key, unless the operator accepts exactly that."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.aws.memory_aws import CREATION_FAILED
+from support.cluster.plan_world import run
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, NOW, hsm, three_hsms
+from support.world_faults import GOOD, SICK, USER, healthy
+
+from hsmctl.app.plans import playbook_of, with_key_check
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.errors import Conflict, ExitCode, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.cluster.hsms import Hsms
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
+from hsmctl.token.rules.key import Identity, ObjectClass
+
+UNEQUAL = "--allow-unequal test"
+LAST_COPY = "--allow-last-copy test"
+PARK = "cluster scale --to 0 --allow-outage test --allow-single-az test"
+
+
+@pytest.fixture
+def world():
+    world = healthy()
+    world.plane.held[CLUSTER] = three_hsms()
+    return world
+
+
+@pytest.fixture
+def stored(world, tmp_path):
+    """A context whose password is in a file."""
+    path = tmp_path / "password"
+    path.write_text("correct horse")
+    path.chmod(0o600)
+    return replace(world.context, password=Source(SourceKind.FILE, (str(path),)))
+
+
+def list_keys(world, *labels, coverage="inconsistent", **changes):
+    world.consoles.cluster.keys = tuple(
+        ReportedKey(reference=f"0x{number}", label=label, coverage=coverage, owners={USER: "full"}, **changes)
+        for number, label in enumerate(labels, 1)
+    )
+
+
+def lacks_a_key(world):
+    list_keys(world, "lacking")
+    world.estate.keys[SICK] = (0.0, 0.0)
+
+
+def planned(world, context, line):
+    return hsmctl(world, *line.split(), "--dry-run", context=context)
+
+
+def removal(connection, waivers=None):
+    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], waivers or {})
+    return with_key_check(connection, plan, waivers or {})
+
+
+@pytest.mark.parametrize("line", [f"hsm remove {SICK}", f"hsm replace {SICK}", "cluster scale --to 2", PARK])
+def test_equal_counts_do_not_hide_a_last_copy(world, stored, line):
+    assert planned(world, stored, line).code == 0
+    list_keys(world, "sole", "lacking")
+    refused = planned(world, stored, f"{line} {UNEQUAL}")
+    assert (refused.code, "sole" in refused.out, "--allow-last-copy" in refused.out) == (ExitCode.CONFLICT, True, True)
+    assert planned(world, stored, f"{line} {LAST_COPY}").code == 0
+
+
+@pytest.mark.parametrize("line", [f"hsm remove {SICK}", f"hsm remove {GOOD}", PARK])
+def test_allow_unequal_suffices_if_one_hsm_only_lacks_a_key(world, stored, line):
+    lacks_a_key(world)
+    assert planned(world, stored, f"{line} {UNEQUAL}").code == 0
+
+
+def test_a_key_with_two_values_is_at_risk_and_one_with_two_attributes_is_not(world, stored):
+    list_keys(world, "kek", coverage="full", differing=("check-value",))
+    assert planned(world, stored, f"hsm remove {SICK}").code == ExitCode.CONFLICT
+    list_keys(world, "kek", coverage="full", differing=("sign",))
+    assert planned(world, stored, f"hsm remove {SICK}").code == 0
+
+
+def test_a_key_that_was_only_being_copied_stops_nothing(world, stored):
+    list_keys(world, "new")
+    world.clock.sleep = lambda _: list_keys(world, "new", coverage="full")
+    assert planned(world, stored, f"hsm remove {SICK}").code == 0
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        lambda world: world.consoles.cluster.down.update(app1=Unreachable("app1", "no answer")),
+        lambda world: world.consoles.cluster.connected.discard(SICK),
+        lambda world: list_keys(world, "kek", coverage="unknown"),
+    ],
+)
+def test_a_check_that_fails_is_unknown_and_clears_nothing(world, stored, fault):
+    fault(world)
+    assert planned(world, stored, f"hsm remove {SICK}").code == ExitCode.CONFLICT
+    assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL}").code == 0
+    world.history.replace_problems(CLUSTER, [], [KnownProblem(f"keys of {USER}", NOW, "Key sole is missing")])
+    assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL}").code == ExitCode.CONFLICT
+
+
+def test_without_a_stored_login_an_earlier_check_counts_until_a_later_one_passes(world, stored):
+    line = f"hsm remove {SICK} {UNEQUAL}"
+    list_keys(world, "sole", "lacking")
+    assert "keys were not checked" in planned(world, world.context, line).out
+    hsmctl(world, "sync", "check", context=world.context)
+    list_keys(world, "sole", "lacking", coverage="full")
+    world.clock.sleep(timedelta(days=3).total_seconds())
+    assert planned(world, world.context, line).code == ExitCode.CONFLICT
+    assert planned(world, stored, line).code == 0
+    hsmctl(world, "sync", "check", context=world.context)
+    assert planned(world, world.context, line).code == 0
+
+
+def test_an_earlier_check_that_found_an_hsm_only_lacking_a_key_stops_nothing(world):
+    lacks_a_key(world)
+    hsmctl(world, "sync", "check", context=world.context)
+    assert planned(world, world.context, f"hsm remove {SICK} {UNEQUAL}").code == 0
+
+
+def test_a_new_check_does_not_clear_the_keys_of_another_user(world, stored):
+    world.history.replace_problems(CLUSTER, [], [KnownProblem("keys of bob", NOW, "Key sole is missing")])
+    assert planned(world, stored, f"hsm remove {SICK}").code == ExitCode.CONFLICT
+
+
+@pytest.mark.parametrize(("lacking", "code"), [((), ExitCode.CONFLICT), ((SICK,), 0), ((GOOD,), ExitCode.CONFLICT)])
+def test_the_check_of_a_colleague_counts(world, lacking, code):
+    key = Identity(ObjectClass.SECRET, b"", b"kek")
+    check = PastCheck(
+        at=NOW,
+        scope=CLUSTER,
+        verdict="not in sync",
+        says="kek differs",
+        exit=1,
+        keys=1,
+        replicas=tuple(PastReplica(name=name, keys=0, wrong=1) for name in lacking),
+        troubles=tuple(PastProblem(identity=key, replica=name, cell=Cell.MISSING) for name in lacking),
+    )
+    world.history.record(check, frozenset())
+    assert planned(world, world.context, f"hsm remove {SICK}").code == code
+
+
+def test_an_hsm_that_was_never_created_and_the_only_hsm_need_no_check(world, stored):
+    list_keys(world, "sole", "lacking")
+    cluster = world.plane.held[CLUSTER]
+    failed = replace(hsm("hsm-ddddddddddd", cluster.hsms[0].zone, None, HsmState.DEGRADED), eni_id=None)
+    world.plane.held[CLUSTER] = replace(cluster, hsms=(*cluster.hsms, replace(failed, message=CREATION_FAILED)))
+    assert planned(world, stored, f"hsm remove {failed.hsm_id}").code == 0
+    world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[:1])
+    assert planned(world, stored, PARK).code == 0
+
+
+@pytest.mark.parametrize("waivers", [{}, {SafetyCheck.COUNTS: "test"}, {SafetyCheck.LAST_COPY: "test"}])
+def test_a_waiver_covers_only_the_keys_that_the_plan_named(world, stored, tmp_path, waivers):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    if SafetyCheck.LAST_COPY in waivers:
+        list_keys(world, "accepted")
+    plan = removal(connection, waivers)
+    list_keys(world, "accepted", "new")
+    with pytest.raises(Conflict, match="last copy"):
+        run(connection, plan)
+    assert len(world.plane.held[CLUSTER].hsms) == len(HSMS)
+
+
+def test_the_reason_typed_in_the_confirm_window_lets_the_deletion_run(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    list_keys(world, "test key")
+    run(connection, removal(connection).waiving({"--allow-last-copy": "test"}))
+    assert SICK not in [hsm.hsm_id for hsm in world.plane.held[CLUSTER].active_hsms]
+
+
+def test_an_operation_of_an_earlier_version_is_checked_when_it_is_resumed(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], {})
+    operation_id = "01OLD"
+    world.journal.append("operation-started", {"operation": operation_id, "caller": "", "plan": plan})
+    list_keys(world, "sole", "lacking")
+    with pytest.raises(Conflict, match="last copy"):
+        list(connection.operations.resume(operation_id, playbook_of(connection, "cluster"), confirmed=True))
