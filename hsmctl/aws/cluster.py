@@ -11,43 +11,70 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from ipaddress import ip_address
 
-from hsmctl.base.errors import Conflict
-from hsmctl.base.openenum import OpenEnum
+from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, OpenScale
 
 
-class ClusterState(OpenEnum):
+class ClusterState(OpenScale):
     """CloudHSMv2 `ClusterState`, in lower case."""
 
-    CREATE_IN_PROGRESS = "create_in_progress"
-    UNINITIALIZED = "uninitialized"
-    INITIALIZE_IN_PROGRESS = "initialize_in_progress"
-    INITIALIZED = "initialized"
-    ACTIVE = "active"
-    UPDATE_IN_PROGRESS = "update_in_progress"
-    MODIFY_IN_PROGRESS = "modify_in_progress"
-    ROLLBACK_IN_PROGRESS = "rollback_in_progress"
-    DELETE_IN_PROGRESS = "delete_in_progress"
-    DELETED = "deleted"
-    DEGRADED = "degraded"
+    CREATE_IN_PROGRESS = "create_in_progress", Mark.PENDING
+    UNINITIALIZED = "uninitialized", Mark.PENDING
+    INITIALIZE_IN_PROGRESS = "initialize_in_progress", Mark.PENDING
+    INITIALIZED = "initialized", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    """Until it is activated, anyone who can reach an HSM can take control of it."""
+    ACTIVE = "active", Mark.REPORTED
+    UPDATE_IN_PROGRESS = "update_in_progress", Mark.PENDING
+    MODIFY_IN_PROGRESS = "modify_in_progress", Mark.PENDING
+    ROLLBACK_IN_PROGRESS = "rollback_in_progress", Mark.PENDING
+    DELETE_IN_PROGRESS = "delete_in_progress", Mark.PENDING
+    DELETED = "deleted", Mark.PENDING
+    DEGRADED = "degraded", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    PENDING_ROLLBACK = "pending_rollback", Mark.PENDING
+
+    @property
+    def awaits_activation(self) -> bool:
+        """Whether the cluster exists, and its first admin has no password yet."""
+        return self in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
+
+    @property
+    def in_service(self) -> bool:
+        """Whether the cluster has users and keys. An unknown state counts as one, so that no check is skipped."""
+        if self.awaits_activation:
+            return False
+        return self not in (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
+
+    @property
+    def migrating(self) -> bool:
+        """Whether the cluster is changing to another HSM type, or back."""
+        rollback = (ClusterState.PENDING_ROLLBACK, ClusterState.ROLLBACK_IN_PROGRESS)
+        return self is ClusterState.MODIFY_IN_PROGRESS or self in rollback
 
 
-class HsmState(OpenEnum):
+class HsmState(OpenScale):
     """CloudHSMv2 `HsmState`, in lower case."""
 
-    CREATE_IN_PROGRESS = "create_in_progress"
-    ACTIVE = "active"
-    DEGRADED = "degraded"
-    DELETE_IN_PROGRESS = "delete_in_progress"
-    DELETED = "deleted"
+    CREATE_IN_PROGRESS = "create_in_progress", Mark.PENDING
+    ACTIVE = "active", Mark.REPORTED
+    DEGRADED = "degraded", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    DELETE_IN_PROGRESS = "delete_in_progress", Mark.PENDING
+    DELETED = "deleted", Mark.PENDING
+    """AWS lists a deleted HSM for a while."""
+
+    @property
+    def settled(self) -> bool:
+        """Whether the HSM is known to be neither joining nor leaving its cluster; not so in an unknown state."""
+        return self in (HsmState.ACTIVE, HsmState.DEGRADED, HsmState.DELETED)
 
 
-class BackupState(OpenEnum):
+class BackupState(OpenScale):
     """CloudHSMv2 `BackupState`, in lower case."""
 
-    CREATE_IN_PROGRESS = "create_in_progress"
-    READY = "ready"
-    DELETED = "deleted"
-    PENDING_DELETION = "pending_deletion"
+    CREATE_IN_PROGRESS = "create_in_progress", Mark.PENDING
+    READY = "ready", Mark.REPORTED
+    DELETED = "deleted", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    PENDING_DELETION = "pending_deletion", Mark.ATTENTION, Level.WARNING, ExitCode.NO
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,25 +8,16 @@ from enum import StrEnum
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, Scale
 
 
-class FindingLevel(StrEnum):
+class FindingLevel(Scale):
     """How good the result of a check is, worst first."""
 
-    BAD = "bad"
-    UNKNOWN = "unknown"
-    WARN = "warn"
-    OK = "ok"
-
-    @property
-    def mark(self) -> Mark:
-        """Its mark in tables and screens."""
-        return {"bad": Mark.BAD, "unknown": Mark.UNREADABLE, "warn": Mark.ATTENTION, "ok": Mark.REPORTED}[self]
-
-    @property
-    def exit_code(self) -> ExitCode:
-        """The exit code of a command whose worst finding has this level."""
-        return {"bad": ExitCode.NO, "unknown": ExitCode.PARTIAL}.get(self, ExitCode.OK)
+    BAD = "bad", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
+    WARN = "warn", Mark.ATTENTION, Level.WARNING
+    OK = "ok", Mark.REPORTED
 
     @classmethod
     def worst(cls, levels: Iterable[FindingLevel], default: FindingLevel) -> FindingLevel:

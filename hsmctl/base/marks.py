@@ -70,14 +70,6 @@ VERDICTS: Mapping[str, Mark] = {
 }
 """The mark of a verdict, by the values of `sync.rules.comparison.Verdict`."""
 
-REACHES: Mapping[str, Mark] = {
-    "reachable": Mark.REPORTED,
-    "degraded": Mark.PARTIAL,
-    "unknown": Mark.UNREADABLE,
-    "blocked": Mark.BAD,
-}
-"""The mark of a path from a client to an HSM, by the values of `net.rules.finding.Verdict`."""
-
 OPERATIONS: Mapping[str, Mark] = {
     "open": Mark.ATTENTION,
     "finished": Mark.REPORTED,

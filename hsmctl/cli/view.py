@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from enum import IntEnum
 from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
+from hsmctl.base.scale import Level as Level
 from hsmctl.cli.table import Column, table
 
 T = TypeVar("T")
@@ -26,15 +26,6 @@ class Page:
     wide: bool = False
     width: int | None = None
     """Columns of the terminal, None without a terminal."""
-
-
-class Level(IntEnum):
-    """The state and exit code of a check, as Nagios plugins define them."""
-
-    OK = 0
-    WARNING = 1
-    CRITICAL = 2
-    UNKNOWN = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -368,8 +368,7 @@ class Clusters(Service):
         """Done if the cluster already has the new setting or is changing to it."""
         cluster, change = self.account.cluster(found["cluster_id"]), _Modification.of(step.inputs)
         if change.hsm_type is not None:
-            moving = cluster.state in (ClusterState.MODIFY_IN_PROGRESS, ClusterState.ROLLBACK_IN_PROGRESS)
-            return {} if moving or cluster.hsm_type == change.hsm_type else None
+            return {} if cluster.state.migrating or cluster.hsm_type == change.hsm_type else None
         return {} if cluster.backup_retention_days == change.days else None
 
     def _tag(self, step: Step, found: StepResults) -> Wait[StepResults]:

@@ -43,7 +43,6 @@ _PATIENCE = timedelta(seconds=5)
 _ENDED = ("dead",)
 """States that only a restart of the HSM ends; an HSM that does not answer may be busy while it is cloned."""
 _NOT_UP = ("dead", "unresponsive", "building", "stopped")
-_MIGRATING = (ClusterState.MODIFY_IN_PROGRESS, ClusterState.ROLLBACK_IN_PROGRESS)
 _KEPT_BY = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
 """The fault that keeps an HSM in a state, so that it never becomes ACTIVE."""
 
@@ -127,7 +126,7 @@ class LabRunner(Service):
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", cluster.message, "hsmctl lab reset --yes")
         if cluster:
             self._check_faults(cluster)
-        if cluster and cluster.state in _MIGRATING:
+        if cluster and cluster.state.migrating:
             self._pause(cluster)
         elif (plan := _plan(connection, cluster, status, options)).steps:
             yield from self._apply(connection, plan, options)

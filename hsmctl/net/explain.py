@@ -14,12 +14,10 @@ from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.endpoint import Client, ClientKind
 from hsmctl.net.rules.explain import Question
 from hsmctl.net.rules.explain import explain as explain_client
-from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.finding import WORST_FIRST, PairResult
 from hsmctl.net.rules.json_row import Row, malformed, row_of
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
-
-_EXITS = {NetVerdict.BLOCKED: ExitCode.NO, NetVerdict.DEGRADED: ExitCode.PARTIAL, NetVerdict.UNKNOWN: ExitCode.UNKNOWN}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +49,7 @@ class NetReport:
     def exit_code(self) -> ExitCode:
         """OK only if every pair is reachable; else blocked beats degraded beats unknown."""
         verdicts = {pair.verdict for pair in (*self.pairs, *((self.asked,) if self.asked else ()))}
-        return next((code for verdict, code in _EXITS.items() if verdict in verdicts), ExitCode.OK)
+        return next((verdict.exit_code for verdict in WORST_FIRST if verdict in verdicts), ExitCode.OK)
 
 
 def load(document: object) -> Inquiry:

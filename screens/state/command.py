@@ -54,9 +54,7 @@ def always(_: BaseScreen) -> bool:
 
 def has_readable_keys(screen: BaseScreen) -> bool:
     """Whether the screen's cluster is in a state in which its keys can be checked."""
-    from hsmctl.status.rules.cluster_findings import RUNNING_STATES
-
-    return screen.cluster is not None and screen.cluster.state in RUNNING_STATES
+    return screen.cluster is not None and screen.cluster.state.in_service
 
 
 def about_cluster(screen: BaseScreen) -> bool:
@@ -66,9 +64,7 @@ def about_cluster(screen: BaseScreen) -> bool:
 
 def needs_initialization(screen: BaseScreen) -> bool:
     """Whether the screen's cluster still has to be initialized or activated."""
-    from hsmctl.status.rules.cluster_findings import NOT_ACTIVATED_STATES
-
-    return screen.cluster is not None and screen.cluster.state in NOT_ACTIVATED_STATES
+    return screen.cluster is not None and screen.cluster.state.awaits_activation
 
 
 def in_lab(screen: BaseScreen) -> bool:

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field, replace
 from hsmctl.screens.widgets.glyph import rank
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import REACHES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.probe import ProbeResult
-from hsmctl.net.rules.finding import PairResult
-from hsmctl.net.rules.probe_verdict import Agreement, Combined, ProbeVerdict, combine
+from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine
 
 Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
@@ -96,10 +96,10 @@ class Reachability:
         """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
         both = self.together(pair)
         if both is None:
-            return REACHES[pair.verdict]
+            return pair.verdict.mark
         if both.agreement is Agreement.CONTRADICTS:
             return Mark.ATTENTION
-        return Mark.PROVED if both.verdict is ProbeVerdict.REACHABLE else REACHES[both.verdict]
+        return Mark.PROVED if both.verdict is NetVerdict.REACHABLE else both.verdict.mark
 
     def word(self, pair: PairResult) -> str:
         """Return the result of a path in a word."""

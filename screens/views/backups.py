@@ -58,7 +58,6 @@ FORMS = (
     form_command("retain_backup", "keep a backup forever, whatever the cluster's retention is", "backup", "retain"),
     form_command("release_backup", "apply the cluster's retention to a backup again", "backup", "release"),
 )
-_MARKS = {BackupState.READY: Mark.REPORTED, BackupState.CREATE_IN_PROGRESS: Mark.PENDING}
 _NONE = ((("No backup yet. CloudHSM makes one every day, and when an HSM is added or deleted.", TextRole.MUTED),),)
 
 
@@ -205,7 +204,7 @@ class BackupsScreen(ClusterBaseScreen):
 
     def _columns(self) -> tuple[TableColumn[Backup], ...]:
         def named(backup: Backup) -> Spans:
-            mark = Mark.BAD if tested(backup) == "failed" else _MARKS.get(backup.state, Mark.ATTENTION)
+            mark = Mark.BAD if tested(backup) == "failed" else backup.state.mark
             return sign(mark), (f" {backup.backup_id}", TextRole.PLAIN)
 
         def tested(backup: Backup) -> str:

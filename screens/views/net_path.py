@@ -20,7 +20,7 @@ from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import REACHES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
@@ -113,7 +113,7 @@ def path_lines(known: Reachability, pair: PairResult, room: Size) -> list[Spans]
     ]
     for index, (_, line, _) in enumerate(shown, 1):
         if not line.passes:
-            worst = min((REACHES[each.verdict] for each in (line.request, line.reply) if each), key=rank)
+            worst = min((each.verdict.mark for each in (line.request, line.reply) if each), key=rank)
             lines[index : index + 1] = tinted([lines[index]], role(worst))
     if folded := len(rows) - len(shown):
         lines.append((SPACE, sign(Mark.REPORTED), (f" {counted(folded, 'other hop')}; d lists all", TextRole.MUTED)))
@@ -154,7 +154,7 @@ def _outcome(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> S
     """Say what a hop does with a packet. Rules are checked behind a blocked hop too, but the packet does not arrive."""
     if hop is None:
         return (("  not used", TextRole.MUTED),)
-    mark = REACHES[hop.verdict]
+    mark = hop.verdict.mark
     if hop.verdict is not NetVerdict.REACHABLE:
         return sign(mark), (f" {_fault(hop, pair)}", role(mark))
     if hop.kind in _IN_VPC[:2] and (path is pair.reply or hop.kind is HopKind.HSM):

@@ -16,9 +16,10 @@ from textual.widgets import ProgressBar
 
 from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.marks import REACHES, Mark, Tone
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.status.rules.finding import StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
@@ -49,10 +50,10 @@ def client_lines(status: ClusterStatus | None, room: Size) -> list[Spans]:
     if outcome is None or not outcome.value.verdicts:
         return _words(None, "No client to check. Press 5 to add one." if status.cluster.hsms else "No HSM", room.width)
     reach, order = outcome.value, list(Mark)
-    names = sorted(reach.verdicts, key=lambda name: order.index(REACHES[reach.verdicts[name]]))
+    names = sorted(reach.verdicts, key=lambda name: order.index(NetVerdict(reach.verdicts[name]).mark))
     margin, lines = max(map(len, names)), []
     for name in names if len(names) <= room.height else names[: room.height - 1]:
-        mark = REACHES[reach.verdicts[name]]
+        mark = NetVerdict(reach.verdicts[name]).mark
         through = reach.links.get(name, "") if room.width >= _ROOMY else ""
         left = SPACE, sign(mark), (f" {name:<{margin}}  ", TextRole.PLAIN), (through, TextRole.MUTED)
         count = f"{reach.reached.get(name, 0)}/{reach.hsms}", TextRole.PLAIN if mark is Mark.REPORTED else role(mark)

@@ -19,7 +19,8 @@ from hsmctl.host.rules.probe import (
     percentile,
     probe_targets,
 )
-from hsmctl.net.rules.probe_verdict import Agreement, ProbeVerdict, combine
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.probe_verdict import Agreement, combine
 
 TARGET = ProbeTarget("hsm-aaaaaaaaaaa", "10.0.1.5", 2223)
 
@@ -129,10 +130,10 @@ def test_static_verdict_and_probe_are_combined(static: str, answer: ProbeAnswer,
 def test_some_failed_attempts_mean_degraded() -> None:
     mixed = result(ProbeAnswer.OPEN_TLS_SERVER, opens=2, losses=1)
     assert mixed.intermittent
-    assert combine("reachable", mixed).verdict is ProbeVerdict.DEGRADED
+    assert combine("reachable", mixed).verdict is NetVerdict.DEGRADED
     assert combine("reachable", mixed).agreement is Agreement.CONTRADICTS
     assert combine("degraded", mixed).agreement is Agreement.AGREES
-    assert combine("unknown", mixed).verdict is ProbeVerdict.DEGRADED
+    assert combine("unknown", mixed).verdict is NetVerdict.DEGRADED
 
 
 def test_without_a_probe_the_static_verdict_counts() -> None:
@@ -142,7 +143,7 @@ def test_without_a_probe_the_static_verdict_counts() -> None:
 
 def test_missing_and_incomplete_static_analysis_are_distinguished() -> None:
     refused = result(ProbeAnswer.REFUSED, opens=0)
-    assert combine(None, refused).verdict is combine("unknown", refused).verdict is ProbeVerdict.BLOCKED
+    assert combine(None, refused).verdict is combine("unknown", refused).verdict is NetVerdict.BLOCKED
     assert combine(None, refused).sentence == "connection refused; the AWS configuration was not checked"
     assert (
         combine("unknown", refused).sentence
@@ -150,18 +151,18 @@ def test_missing_and_incomplete_static_analysis_are_distinguished() -> None:
     )
 
 
-@pytest.mark.parametrize("static", list(ProbeVerdict))
+@pytest.mark.parametrize("static", list(NetVerdict))
 @pytest.mark.parametrize("answer", list(ProbeAnswer))
 @pytest.mark.parametrize("losses", [0, 1])
 def test_every_combination_has_a_verdict_and_reachable_needs_evidence(
-    static: ProbeVerdict, answer: ProbeAnswer, losses: int
+    static: NetVerdict, answer: ProbeAnswer, losses: int
 ) -> None:
     combined = combine(static, result(answer, opens=int(answer.is_open), losses=losses))
     assert combined.sentence
-    if combined.verdict is ProbeVerdict.REACHABLE:
+    if combined.verdict is NetVerdict.REACHABLE:
         seen = answer in (ProbeAnswer.OPEN_TLS_SERVER, ProbeAnswer.OPEN)
-        assert seen or (static is ProbeVerdict.REACHABLE and combined.agreement is Agreement.STATIC_DECIDES)
-        assert static is not ProbeVerdict.BLOCKED
+        assert seen or (static is NetVerdict.REACHABLE and combined.agreement is Agreement.STATIC_DECIDES)
+        assert static is not NetVerdict.BLOCKED
 
 
 def test_an_unknown_verdict_word_is_an_error() -> None:

@@ -65,7 +65,7 @@ def test_a_blocked_path_is_drawn_hop_by_hop_with_cause_and_fix() -> None:
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", snapshot_file("transit-zone"))
     assert ran.code == ExitCode.NO
     lines = ran.out.splitlines()
-    assert lines[0] == "× 1 of 3 paths blocked, 2 reachable"
+    assert lines[0] == "× 1 of 3 paths blocked, 2 allowed"
     assert "eni-c         tcp/2223 IPv4  ✓  ✓  ×" in lines
     [title] = [line for line in lines if line.startswith("eni-c → hsm-3   tcp/2223  IPv4")]
     assert title.endswith("× BLOCKED")

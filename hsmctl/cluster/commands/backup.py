@@ -23,11 +23,6 @@ from hsmctl.cluster.backups import BackupDetails, Backups
 from hsmctl.cluster.rules.backup import BackupAge, Freshness
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill
 
-_MARKS: Mapping[str, Mark] = {
-    BackupState.READY: Mark.REPORTED,
-    BackupState.DELETED: Mark.BAD,
-    BackupState.PENDING_DELETION: Mark.ATTENTION,
-}
 _FRESH: Mapping[str, tuple[Mark, Level]] = {
     Freshness.FRESH: (Mark.REPORTED, Level.OK),
     Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, Level.OK),
@@ -135,7 +130,7 @@ def freshness_row(found: BackupAge) -> FreshnessRow:
 
 def _list_lines(rows: tuple[BackupRow, ...], page: Page) -> list[str]:
     columns: tuple[Column[BackupRow], ...] = (
-        Column(title="", cell=lambda each: _MARKS.get(each.state, Mark.PENDING).glyph),
+        Column(title="", cell=lambda each: BackupState(each.state).mark.glyph),
         Column(title="BACKUP", cell=lambda each: each.backup_id, shrinks=True),
         Column(title="STATE", cell=lambda each: each.state.upper()),
         Column(title="AGE", cell=lambda each: age(page.now, each.created), right=True),

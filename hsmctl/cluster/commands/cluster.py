@@ -26,14 +26,6 @@ from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.region_listing import RegionListing, clusters_by_region, region_sources
 from hsmctl.cluster.rules.safety_checks import newest_ready
 
-_MARKS: Mapping[str, Mark] = {
-    ClusterState.ACTIVE: Mark.REPORTED,
-    ClusterState.DEGRADED: Mark.PARTIAL,
-    ClusterState.UNINITIALIZED: Mark.ATTENTION,
-    ClusterState.INITIALIZED: Mark.ATTENTION,
-    ClusterState.DELETED: Mark.BAD,
-}
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterRow:
@@ -131,11 +123,12 @@ def worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
 
 def _mark(row: ClusterRow) -> Mark:
     """The mark of a cluster: bad without an active HSM, partial if some HSMs are not active."""
-    if row.state in (ClusterState.ACTIVE, ClusterState.DEGRADED) and not row.hsms_active:
+    state = ClusterState(row.state)
+    if state.in_service and not row.hsms_active:
         return Mark.BAD
-    if row.state == ClusterState.ACTIVE and row.hsms_active < row.hsms_total:
+    if state is ClusterState.ACTIVE and row.hsms_active < row.hsms_total:
         return Mark.PARTIAL
-    return _MARKS.get(row.state, Mark.PENDING)
+    return state.mark
 
 
 def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:

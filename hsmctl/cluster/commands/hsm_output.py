@@ -5,14 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.marks import Mark
 from hsmctl.cli.table import Column
-
-_MARKS = {
-    HsmState.ACTIVE.value: Mark.REPORTED,
-    HsmState.DEGRADED.value: Mark.PARTIAL,
-    HsmState.DELETED.value: Mark.BAD,
-}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +46,7 @@ def hsm_rows(cluster: Cluster) -> tuple[HsmRow, ...]:
 
 
 HSM_COLUMNS: tuple[Column[HsmRow], ...] = (
-    Column(title="", cell=lambda row: _MARKS.get(row.state, Mark.PENDING).glyph),
+    Column(title="", cell=lambda row: HsmState(row.state).mark.glyph),
     Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
     Column(title="STATE", cell=lambda row: row.state.upper()),
     Column(title="AZ", cell=lambda row: row.zone),

@@ -14,11 +14,9 @@ from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, Check, Page, View
 from hsmctl.integration.commands.options import hosts_option
 from hsmctl.integration.rules.finding import summary, worst
-
-_LEVELS = {"ok": Level.OK, "warn": Level.WARNING, "bad": Level.CRITICAL, "unknown": Level.UNKNOWN}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,7 +90,7 @@ def _cases(result: IntegrationResult) -> Iterator[Case]:
         found = [each for each in result.findings if each.what == what]
         yield Case(
             labels={"client": result.host, "integration": result.name or "", "what": what},
-            level=_LEVELS[worst(found)],
+            level=worst(found).level,
             says="\n".join(each.says for each in found if each.level is not FindingLevel.OK),
         )
 
@@ -100,7 +98,7 @@ def _cases(result: IntegrationResult) -> Iterator[Case]:
 def _verdict(results: tuple[IntegrationResult, ...]) -> Check:
     named = sum(each.name is not None for each in results)
     return Check(
-        level=_LEVELS[worst(_findings(results))],
+        level=worst(_findings(results)).level,
         says=f"{counted(named, 'integration')}: {summary(_findings(results))}",
         figures={"integrations": named, "failing": sum(each.level is FindingLevel.BAD for each in results)},
         cases=[case for each in results for case in _cases(each)],

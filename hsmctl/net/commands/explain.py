@@ -9,27 +9,19 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.marks import REACHES
 from hsmctl.base.text_format import counted, some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, Check, Page, View
 from hsmctl.net.commands import options as ask
 from hsmctl.net.commands.matrix_output import matrix, worst
 from hsmctl.net.commands.path_output import PairRow, draw_pairs, needed_fix, pair_row, remarks
 from hsmctl.net.explain import NetReport
 from hsmctl.net.explain import explain as explained
-from hsmctl.net.rules.finding import NetVerdict, summary
+from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, summary
 
-LEVELS: Mapping[str, Level] = {
-    NetVerdict.BLOCKED: Level.CRITICAL,
-    NetVerdict.DEGRADED: Level.WARNING,
-    NetVerdict.UNKNOWN: Level.UNKNOWN,
-    NetVerdict.REACHABLE: Level.OK,
-}
-"""Worst first, in the order of exit codes."""
 _MAX_DRAWN = 10
 """Most kinds of problems to draw below the table; the rest is counted."""
 _MAX_NAMED = 3
@@ -104,10 +96,10 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
         clients = list(dict.fromkeys(row.called for row in document.pairs))
         hsms = counted(len({row.hsm for row in document.pairs}), "HSM")
         allowed = f"The AWS configuration lets {some(clients)} reach {hsms}"
-        yield f"{REACHES[document.verdict].glyph} {allowed}. To test it: hsmctl net probe"
+        yield f"{NetVerdict(document.verdict).mark.glyph} {allowed}. To test it: hsmctl net probe"
         yield from remarks(document.pairs, page.width)
         return
-    yield f"{REACHES[document.verdict].glyph} {document.says}"
+    yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
     yield ""
     yield from matrix(document.pairs, page)
     groups = [[row] for row in document.pairs] if page.wide else _group_by_fix(_not_reachable(document.pairs))
@@ -132,7 +124,7 @@ def _group_by_fix(rows: Sequence[PairRow]) -> list[list[PairRow]]:
 
 def _not_reachable(rows: Sequence[PairRow]) -> list[PairRow]:
     """The pairs that are not reachable, worst first."""
-    order = list(LEVELS)
+    order = list(map(str, WORST_FIRST))
     found = [row for row in rows if row.verdict != NetVerdict.REACHABLE]
     return sorted(found, key=lambda row: order.index(NetVerdict(row.verdict)))
 
@@ -147,9 +139,9 @@ def _check(document: NetExplained) -> Check:
     more = [f"{len(broken) - _MAX_NAMED} more"] if len(broken) > _MAX_NAMED else []
     counts = Counter(row.verdict for row in document.pairs)
     return Check(
-        level=LEVELS[document.verdict],
+        level=NetVerdict(document.verdict).level,
         says=": ".join([document.says, ", ".join([*named, *more])]).rstrip(": "),
-        figures={"pairs": len(document.pairs), **{str(verdict): counts[verdict] for verdict in LEVELS}},
+        figures={"pairs": len(document.pairs), **{str(verdict): counts[verdict] for verdict in WORST_FIRST}},
         cases=[_case(row) for row in document.pairs],
     )
 
@@ -161,7 +153,7 @@ def _codes(row: PairRow) -> str:
 def _case(row: PairRow) -> Case:
     told = [line for found in row.deciding for line in (f"{found.code}: {found.sentence}", f"fix: {found.fix}")]
     labels = {"client": row.called, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
-    return Case(labels=labels, level=LEVELS[row.verdict], says="\n".join(told))
+    return Case(labels=labels, level=NetVerdict(row.verdict).level, says="\n".join(told))
 
 
 EXPLAIN: View[NetExplained] = View(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from hsmctl.base.marks import REACHES
 from hsmctl.base.text_format import counted
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
@@ -88,7 +87,7 @@ def _joined_column(hsms: Sequence[str]) -> Column[_MatrixRow]:
 
 
 def _symbol(line: _MatrixRow, hsm: str) -> str:
-    return REACHES[line.cells[hsm]].glyph if hsm in line.cells else ""
+    return NetVerdict(line.cells[hsm]).mark.glyph if hsm in line.cells else ""
 
 
 def _legend(hsms: Sequence[str], rows: Sequence[PairRow], *, whole: bool) -> Iterator[str]:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from hsmctl.base.marks import REACHES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetSeverity, NetVerdict, PairResult
@@ -116,7 +116,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, *, wide: bool) -> Ite
     """
     row, columns = rows[0], width or USUAL_WIDTH
     title = f"{row.called} → {row.hsm}   tcp/{row.port}  IPv{row.family}"
-    verdict = f"{REACHES[row.verdict].glyph} {row.verdict.upper()}"
+    verdict = f"{NetVerdict(row.verdict).mark.glyph} {NetVerdict(row.verdict).untested_word.upper()}"
     yield f"{title}{' ' * max(3, columns - display_width(title) - display_width(verdict))}{verdict}"
     yield from _path("request", row, row.there, columns, wide=wide)
     yield from _path("reply", row, row.back, columns, wide=wide)
@@ -159,7 +159,7 @@ def _hop(hop: HopRow, client: str, *, wide: bool) -> str:
     length = USUAL_WIDTH if wide or hop.codes else _SHORT_ID
     name = client if hop.kind == HopKind.CLIENT else shortened(hop.id, length)
     leads = f" →{shortened(hop.leads_to, length)}" if hop.leads_to else ""
-    return " ".join([f"{REACHES[hop.verdict].glyph} {name}{leads}", *hop.codes])
+    return " ".join([f"{NetVerdict(hop.verdict).mark.glyph} {name}{leads}", *hop.codes])
 
 
 def _similar_pairs(draw_pairs: PairRow, rows: Sequence[PairRow]) -> Iterator[str]:

@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
-from hsmctl.base.marks import REACHES, Mark
+from hsmctl.base.marks import Mark
 from hsmctl.base.settings_hints import ADD_CLIENT
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -31,19 +31,13 @@ from hsmctl.host.rules.probe import (
     probe_targets,
 )
 from hsmctl.net.commands import options as ask
-from hsmctl.net.commands.explain import LEVELS
 from hsmctl.net.commands.matrix_output import worst
 from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.acl import port_text, union
-from hsmctl.net.rules.finding import PairResult, summary
-from hsmctl.net.rules.probe_verdict import Agreement, ProbeVerdict, combine
+from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, PairResult, summary
+from hsmctl.net.rules.probe_verdict import Agreement, combine
 
-_EXITS = {
-    ProbeVerdict.BLOCKED: ExitCode.NO,
-    ProbeVerdict.DEGRADED: ExitCode.PARTIAL,
-    ProbeVerdict.UNKNOWN: ExitCode.UNKNOWN,
-}
 _MAX_NAMED = 3
 """Most pairs or failed clients to name in a monitoring line."""
 
@@ -99,19 +93,19 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
     told = ", as the configuration predicts" if agreeing == len(rows) else ""
     if agreeing < len(compared):
         told = f"; {counted(len(compared) - agreeing, 'result')} not predicted by the configuration"
-    return NetProbed(verdict=worst(verdicts), says=summary(verdicts) + told, exit=_exit(rows), pairs=rows)
+    return NetProbed(verdict=worst(verdicts), says=summary(verdicts, tested=True) + told, exit=_exit(rows), pairs=rows)
 
 
 def _exit(rows: Sequence[ProbeRow]) -> ExitCode:
     """Exit code as in net explain, but DENIED if every row, or every unknown row, failed for lack of permission."""
-    code = _EXITS.get(ProbeVerdict(worst([row.verdict for row in rows])), ExitCode.OK)
-    doubtful = rows if code is not ExitCode.UNKNOWN else [row for row in rows if row.verdict == ProbeVerdict.UNKNOWN]
+    code = NetVerdict(worst([row.verdict for row in rows])).exit_code
+    doubtful = rows if code is not ExitCode.UNKNOWN else [row for row in rows if row.verdict == NetVerdict.UNKNOWN]
     return ExitCode.DENIED if all(row.denied for row in doubtful) else code
 
 
 def _lines(document: NetProbed, page: Page) -> Iterator[str]:
-    rows = sorted(document.pairs, key=lambda row: list(LEVELS).index(ProbeVerdict(row.verdict)))
-    yield f"{REACHES[document.verdict].glyph if document.exit else Mark.PROVED.glyph} {document.says}"
+    rows = sorted(document.pairs, key=lambda row: WORST_FIRST.index(NetVerdict(row.verdict)))
+    yield f"{NetVerdict(document.verdict).mark.glyph if document.exit else Mark.PROVED.glyph} {document.says}"
     if not page.wide and not any(row.error or _needs_sentence(row) for row in rows):
         return
     yield ""
@@ -142,7 +136,7 @@ def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
 
 def _needs_sentence(row: ProbeRow) -> bool:
     """Whether the row needs a sentence below the table."""
-    return row.error is None and (row.verdict != ProbeVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS)
+    return row.error is None and (row.verdict != NetVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS)
 
 
 def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
@@ -166,7 +160,7 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
 
 def symbol(row: ProbeRow) -> Mark:
     """Symbol of a pair; a successful probe is proof."""
-    return Mark.PROVED if row.verdict == ProbeVerdict.REACHABLE else REACHES[row.verdict]
+    return Mark.PROVED if row.verdict == NetVerdict.REACHABLE else NetVerdict(row.verdict).mark
 
 
 def answer_words(row: ProbeRow) -> str:
@@ -185,12 +179,12 @@ def _time(seconds: float | None) -> str:
 
 
 def _check(document: NetProbed) -> Check:
-    wrong = [row for row in document.pairs if row.verdict != ProbeVerdict.REACHABLE]
+    wrong = [row for row in document.pairs if row.verdict != NetVerdict.REACHABLE]
     told = list(dict.fromkeys(row.error or _problem(row) for row in wrong))
     named, more = told[:_MAX_NAMED], [f"{len(told) - _MAX_NAMED} more"] if len(told) > _MAX_NAMED else []
     contradicting = sum(row.agreement == Agreement.CONTRADICTS for row in document.pairs)
     return Check(
-        level=LEVELS[document.verdict],
+        level=NetVerdict(document.verdict).level,
         says=": ".join([document.says, ", ".join([*named, *more])]).rstrip(": "),
         figures={"pairs": len(document.pairs), "wrong": len(wrong), "contradictions": contradicting},
         cases=[_case(row) for row in document.pairs],
@@ -202,7 +196,7 @@ def _problem(row: ProbeRow) -> str:
 
 
 def _case(row: ProbeRow) -> Case:
-    level: Level = LEVELS[row.verdict]
+    level: Level = NetVerdict(row.verdict).level
     labels = {"client": row.client, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     measured = {"open_p50": row.p50, "open_p95": row.p95, "handshake": row.handshake}
     seconds = {name: value for name, value in measured.items() if value is not None}
@@ -215,7 +209,7 @@ PROBE: View[NetProbed] = View(
     document=NetProbed,
     lines=_lines,
     names=lambda document: [
-        f"{row.client} {row.hsm} {row.port}" for row in document.pairs if row.verdict != ProbeVerdict.REACHABLE
+        f"{row.client} {row.hsm} {row.port}" for row in document.pairs if row.verdict != NetVerdict.REACHABLE
     ],
     items=lambda document: document.pairs,
     check=_check,
@@ -382,7 +376,7 @@ def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | No
     result = None if isinstance(outcome, Failed) else outcome.value
     both = combine(static.verdict.value if static else None, result)
     # Without a probe result the verdict is unknown, unless the static analysis says that the path is blocked.
-    unseen = both.agreement is Agreement.STATIC_DECIDES and both.verdict is not ProbeVerdict.BLOCKED
+    unseen = both.agreement is Agreement.STATIC_DECIDES and both.verdict is not NetVerdict.BLOCKED
     codes = tuple(dict.fromkeys(found.code.value for found in static.findings if found.decides)) if static else ()
     return ProbeRow(
         client=pair.client,
@@ -401,7 +395,7 @@ def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | No
         static=static.verdict.value if static else None,
         codes=codes,
         agreement=both.agreement.value,
-        verdict=ProbeVerdict.UNKNOWN.value if unseen else both.verdict.value,
+        verdict=NetVerdict.UNKNOWN.value if unseen else both.verdict.value,
         says=_with_codes(both.sentence, codes, result),
         error=str(error) if error else None,
         hint=(error.hint or None) if error else None,

@@ -12,6 +12,9 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+from hsmctl.base.scale import Level, Scale
 from hsmctl.base.text_format import counted
 from hsmctl.net.rules.cidr import Cidr, collapse
 
@@ -138,13 +141,18 @@ _SEVERITIES = {
 }
 
 
-class NetVerdict(StrEnum):
-    """Whether a client can open a connection to an HSM, best first."""
+class NetVerdict(Scale):
+    """Whether a client can open a connection to an HSM, by the configuration or by a probe; best first."""
 
-    REACHABLE = "reachable"
-    DEGRADED = "degraded"
-    UNKNOWN = "unknown"
-    BLOCKED = "blocked"
+    REACHABLE = "reachable", Mark.REPORTED
+    DEGRADED = "degraded", Mark.PARTIAL, Level.WARNING, ExitCode.PARTIAL
+    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    BLOCKED = "blocked", Mark.BAD, Level.CRITICAL, ExitCode.NO
+
+    @property
+    def untested_word(self) -> str:
+        """The word for people if no probe has run: the configuration can only allow a path."""
+        return "allowed" if self is NetVerdict.REACHABLE else self.value
 
 
 WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.DEGRADED, NetVerdict.UNKNOWN, NetVerdict.REACHABLE)
@@ -278,12 +286,17 @@ class PairResult:
         return next(finding for finding in self.findings if _VERDICTS.get(finding.severity) is self.verdict)
 
 
-def summary(verdicts: Sequence[str]) -> str:
-    """`1 of 3 paths blocked, 2 reachable`."""
-    counts = Counter(map(str, verdicts))
-    told = [f"{counts[verdict]:,} {verdict}" for verdict in WORST_FIRST if counts[verdict]]
-    first, _, rest = told[0].partition(" ")
-    return ", ".join([f"{first} of {counted(len(verdicts), 'path')} {rest}", *told[1:]])
+def summary(verdicts: Sequence[str], *, tested: bool = False) -> str:
+    """`1 of 3 paths blocked, 2 allowed`; only tested paths are called reachable."""
+    counts = Counter(map(NetVerdict, verdicts))
+    parts: list[str] = []
+    for verdict in WORST_FIRST:
+        if not counts[verdict]:
+            continue
+        word = verdict.value if tested else verdict.untested_word
+        total = "" if parts else f" of {counted(len(verdicts), 'path')}"
+        parts.append(f"{counts[verdict]:,}{total} {word}")
+    return ", ".join(parts)
 
 
 def make_finding(

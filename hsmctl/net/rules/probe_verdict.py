@@ -10,15 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
-
-
-class ProbeVerdict(StrEnum):
-    """A verdict on one client and one port; the static evaluator uses the same four words."""
-
-    REACHABLE = "reachable"
-    DEGRADED = "degraded"
-    UNKNOWN = "unknown"
-    BLOCKED = "blocked"
+from hsmctl.net.rules.finding import NetVerdict
 
 
 class Agreement(StrEnum):
@@ -36,19 +28,19 @@ class Agreement(StrEnum):
 class Combined:
     """The verdict on one pair, and why."""
 
-    verdict: ProbeVerdict
+    verdict: NetVerdict
     agreement: Agreement
     sentence: str
 
 
 def combine(static: str | None, probe: ProbeResult | None) -> Combined:
-    """Combine both verdicts; `static` is a value of Reach, or None if there is no static verdict."""
-    believed = ProbeVerdict.UNKNOWN if static is None else ProbeVerdict(static)
+    """Combine both verdicts; `static` is a value of `NetVerdict`, or None if there is no static verdict."""
+    believed = NetVerdict.UNKNOWN if static is None else NetVerdict(static)
     met = _Outcome.NOTHING if probe is None else _outcome(probe)
     if met is _Outcome.NOTHING:
         why = f"the probe returned no result: {probe.detail or probe.answer}" if probe else "not probed"
         return Combined(believed, Agreement.STATIC_DECIDES, why)
-    if believed is ProbeVerdict.UNKNOWN:
+    if believed is NetVerdict.UNKNOWN:
         doubt = (
             "the AWS configuration was not checked"
             if static is None
@@ -100,12 +92,12 @@ _SENTENCES = {
     _Outcome.SOMETIMES: "some connections open and some do not",
 }
 _PROBE_ONLY = {
-    _Outcome.SERVER: ProbeVerdict.REACHABLE,
-    _Outcome.STRANGER: ProbeVerdict.UNKNOWN,
-    _Outcome.STALLED: ProbeVerdict.BLOCKED,
-    _Outcome.REFUSED: ProbeVerdict.BLOCKED,
-    _Outcome.LOST: ProbeVerdict.BLOCKED,
-    _Outcome.SOMETIMES: ProbeVerdict.DEGRADED,
+    _Outcome.SERVER: NetVerdict.REACHABLE,
+    _Outcome.STRANGER: NetVerdict.UNKNOWN,
+    _Outcome.STALLED: NetVerdict.BLOCKED,
+    _Outcome.REFUSED: NetVerdict.BLOCKED,
+    _Outcome.LOST: NetVerdict.BLOCKED,
+    _Outcome.SOMETIMES: NetVerdict.DEGRADED,
 }
 
 _ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this with the output of hsmctl net collect"
@@ -113,64 +105,64 @@ _INTERCEPTED = "It may be another service or a proxy; compare the certificate's 
 _PACKETS_LOST = "The HSM hangs or large packets are dropped; check the HSM, the path MTU and ICMP filtering"
 
 _COMBINED = {
-    (ProbeVerdict.REACHABLE, _Outcome.SERVER): (
-        ProbeVerdict.REACHABLE,
+    (NetVerdict.REACHABLE, _Outcome.SERVER): (
+        NetVerdict.REACHABLE,
         Agreement.AGREES,
         "as the configuration predicts",
     ),
-    (ProbeVerdict.REACHABLE, _Outcome.STRANGER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
-    (ProbeVerdict.REACHABLE, _Outcome.STALLED): (
-        ProbeVerdict.BLOCKED,
+    (NetVerdict.REACHABLE, _Outcome.STRANGER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.REACHABLE, _Outcome.STALLED): (
+        NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
         _PACKETS_LOST,
     ),
-    (ProbeVerdict.REACHABLE, _Outcome.REFUSED): (
-        ProbeVerdict.BLOCKED,
+    (NetVerdict.REACHABLE, _Outcome.REFUSED): (
+        NetVerdict.BLOCKED,
         Agreement.AGREES,
         "The path is open, but nothing is listening: the HSM is being replaced, or does not use this port",
     ),
-    (ProbeVerdict.REACHABLE, _Outcome.LOST): (
-        ProbeVerdict.BLOCKED,
+    (NetVerdict.REACHABLE, _Outcome.LOST): (
+        NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
         "The AWS configuration allows it; check the client's firewall, its routes (ip route get) and "
         "on-premises firewalls",
     ),
-    (ProbeVerdict.REACHABLE, _Outcome.SOMETIMES): (
-        ProbeVerdict.DEGRADED,
+    (NetVerdict.REACHABLE, _Outcome.SOMETIMES): (
+        NetVerdict.DEGRADED,
         Agreement.CONTRADICTS,
         "The AWS configuration allows all of them; check redundant paths outside AWS",
     ),
-    (ProbeVerdict.DEGRADED, _Outcome.SERVER): (
-        ProbeVerdict.DEGRADED,
+    (NetVerdict.DEGRADED, _Outcome.SERVER): (
+        NetVerdict.DEGRADED,
         Agreement.AGREES,
         "The configuration predicts intermittent failures, but none occurred",
     ),
-    (ProbeVerdict.DEGRADED, _Outcome.STRANGER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
-    (ProbeVerdict.DEGRADED, _Outcome.STALLED): (ProbeVerdict.BLOCKED, Agreement.CONTRADICTS, _PACKETS_LOST),
-    (ProbeVerdict.DEGRADED, _Outcome.REFUSED): (
-        ProbeVerdict.BLOCKED,
+    (NetVerdict.DEGRADED, _Outcome.STRANGER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.DEGRADED, _Outcome.STALLED): (NetVerdict.BLOCKED, Agreement.CONTRADICTS, _PACKETS_LOST),
+    (NetVerdict.DEGRADED, _Outcome.REFUSED): (
+        NetVerdict.BLOCKED,
         Agreement.AGREES,
         "The path is open, but nothing is listening",
     ),
-    (ProbeVerdict.DEGRADED, _Outcome.LOST): (
-        ProbeVerdict.BLOCKED,
+    (NetVerdict.DEGRADED, _Outcome.LOST): (
+        NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
         "The configuration predicts that some connections succeed",
     ),
-    (ProbeVerdict.DEGRADED, _Outcome.SOMETIMES): (
-        ProbeVerdict.DEGRADED,
+    (NetVerdict.DEGRADED, _Outcome.SOMETIMES): (
+        NetVerdict.DEGRADED,
         Agreement.AGREES,
         "as the configuration predicts",
     ),
-    (ProbeVerdict.BLOCKED, _Outcome.SERVER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
-    (ProbeVerdict.BLOCKED, _Outcome.STRANGER): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
-    (ProbeVerdict.BLOCKED, _Outcome.STALLED): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
-    (ProbeVerdict.BLOCKED, _Outcome.REFUSED): (
-        ProbeVerdict.BLOCKED,
+    (NetVerdict.BLOCKED, _Outcome.SERVER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
+    (NetVerdict.BLOCKED, _Outcome.STRANGER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.BLOCKED, _Outcome.STALLED): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
+    (NetVerdict.BLOCKED, _Outcome.REFUSED): (
+        NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
         "The configuration predicts a timeout; a firewall rejects the connection, or the prediction is wrong",
     ),
-    (ProbeVerdict.BLOCKED, _Outcome.LOST): (ProbeVerdict.BLOCKED, Agreement.AGREES, "as the configuration predicts"),
-    (ProbeVerdict.BLOCKED, _Outcome.SOMETIMES): (ProbeVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
+    (NetVerdict.BLOCKED, _Outcome.LOST): (NetVerdict.BLOCKED, Agreement.AGREES, "as the configuration predicts"),
+    (NetVerdict.BLOCKED, _Outcome.SOMETIMES): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
 }
 """The result for each static verdict and probe result: verdict, agreement and reason."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.cli.table import wrapped
-from hsmctl.cli.view import Case, Check, Level, Page
-from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, worst
+from hsmctl.cli.view import Case, Check, Page
+from hsmctl.recovery.rules.finding import OK, RecoveryFinding, worst
 
-_LEVELS = {BAD: Level.CRITICAL, UNKNOWN: Level.UNKNOWN, WARN: Level.WARNING, OK: Level.OK}
 _TOPIC_WIDTH = 20
 
 
@@ -34,7 +33,7 @@ def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], fine: str, figures
     level = worst(each for _, each in every)
     says = next(f"{scope}: {each.title}: {each.says}" for scope, each in every if each.level is level)
     cases = [
-        Case(labels={"scope": scope, "topic": each.topic}, level=_LEVELS[each.level], says=each.says)
+        Case(labels={"scope": scope, "topic": each.topic}, level=each.level.level, says=each.says)
         for scope, each in every
     ]
-    return Check(level=_LEVELS[level], says=fine if level is OK else says, figures=figures, cases=cases)
+    return Check(level=level.level, says=fine if level is OK else says, figures=figures, cases=cases)

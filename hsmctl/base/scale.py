@@ -1,0 +1,53 @@
+"""Scales: words that scripts read, each with its sign, its level for monitoring and its exit code."""
+
+from __future__ import annotations
+
+from enum import IntEnum, StrEnum
+from typing import Self
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
+
+
+class Level(IntEnum):
+    """The state and exit code of a check, as Nagios plugins define them."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+class Scale(StrEnum):
+    """An enumeration whose members are declared as word, mark, level and exit code; the last two are OK by default."""
+
+    mark: Mark
+    level: Level
+    exit_code: ExitCode
+
+    def __new__(
+        cls, word: str, mark: Mark = Mark.UNREADABLE, level: Level = Level.OK, exit_code: ExitCode = ExitCode.OK
+    ) -> Self:
+        """Make a member whose value is the word alone."""
+        member = str.__new__(cls, word)
+        member._value_ = word
+        member.mark = mark
+        member.level = level
+        member.exit_code = exit_code
+        return member
+
+
+class OpenScale(Scale):
+    """A scale that keeps the words of a newer service or a newer hsmctl. They count as unknown, never as good."""
+
+    @classmethod
+    def _missing_(cls, value: object) -> Self | None:
+        if not isinstance(value, str):
+            return None
+        member = str.__new__(cls, value)
+        member._name_ = "UNKNOWN"
+        member._value_ = value
+        member.mark = Mark.UNREADABLE
+        member.level = Level.UNKNOWN
+        member.exit_code = ExitCode.PARTIAL
+        return member
