@@ -6,7 +6,7 @@ is first used, because boto3, paramiko and SQLite take long to load. Tests put f
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from copy import copy
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -25,7 +25,7 @@ from hsmctl.base.settings_clusters import (
     for_cluster,
     is_template,
 )
-from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER
+from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.base.settings_loader import config_path, load_lab_context
 
 if TYPE_CHECKING:
@@ -125,12 +125,21 @@ class Connection:
         if not cluster.startswith(ID_PREFIX):
             return for_cluster(self.context, "", cluster)
         if cluster not in self._cluster_names:
-            self._cluster_names[cluster] = self.account.anywhere(cluster).name if depends_on_name(self.context) else ""
+            self._cluster_names[cluster] = self._name_tag(cluster) if depends_on_name(self.context, cluster) else ""
         return for_cluster(self.context, cluster, self._cluster_names[cluster])
 
-    def host_names(self, cluster: Cluster | str | None) -> tuple[str, ...]:
-        """The client hosts that the context gives a cluster and that can run programs, in its order."""
-        usable = self.consoles.names()
+    def _name_tag(self, cluster_id: str) -> str:
+        try:
+            return self.account.anywhere(cluster_id).name
+        except Conflict as error:
+            says = f"name its settings without {PLACEHOLDER}"
+            fix = toml_hint(says, "password", "customer_ca", table="cluster", cluster=cluster_id)
+            why = f"the context's settings depend on its Name tag, but {error.why}"
+            raise Conflict(error.what, why, fix) from error
+
+    def host_names(self, cluster: Cluster | str | None, among: Iterable[str] | None = None) -> tuple[str, ...]:
+        """The client hosts that the context gives a cluster, in its order; by default among those with cloudhsm-cli."""
+        usable = self.consoles.names() if among is None else tuple(among)
         if not self.context.cluster:
             return usable
         return tuple(entry.name for entry in self.context_of(cluster).clients if entry.name in usable)
@@ -240,7 +249,7 @@ class Connection:
         def machine() -> str:
             return "" if isinstance(self.state, LocalState) else self.state.machine
 
-        names = ContextMeanings(self.context)
+        names = ContextMeanings(self.context, self.context_of)
         return Surroundings(machine=machine, client=names.client, token=names.token, setting=names.setting)
 
     @cached_property
@@ -300,7 +309,9 @@ class Connection:
             return self.hosts.remote(name, deadline)
 
         locks = self.settings.state_folder / "locks"
-        return Tokens(self.clock, locks, context.customer_ca, gate=gate, hosts=remote)
+        return Tokens(
+            self.clock, locks, lambda cluster_id: self.context_of(cluster_id).customer_ca, gate=gate, hosts=remote
+        )
 
     @property
     def token_opener(self) -> TokenOpener:
@@ -497,7 +508,7 @@ class Connection:
         others -= {cluster_id, ""}
         if prompt.owner.endswith(cluster_id) or not (others or differs_by_cluster(self.context)):
             return prompt
-        return Prompt(prompt.kind, f"{prompt.owner} on {cluster_id}", again=prompt.again)
+        return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
 
     def _asker(self, source: Source) -> Callable[[Prompt], Secret]:
         if not source.in_aws:

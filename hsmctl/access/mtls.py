@@ -242,7 +242,8 @@ class MutualTls(AdminPlans):
 
     def _hosts(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
         """For each client host, why it presents no valid certificate; empty if it does."""
-        return {host: self._shown(host, cluster_id, anchors) for host in self.connection.clients.names()}
+        hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
+        return {host: self._shown(host, cluster_id, anchors) for host in hosts}
 
     def _shown(self, host: str, cluster_id: str, anchors: Sequence[Anchor]) -> str:
         try:

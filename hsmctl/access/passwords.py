@@ -108,7 +108,7 @@ class Passwords(Service):
             UsageError: CloudHSM does not accept it, or the two typed ones differ.
         """
         if not place:
-            return self._typed(user)
+            return self._typed(user, cluster)
         if place == FROM_CONTEXT:
             password = self.saved(place, user, cluster)
         else:
@@ -154,10 +154,10 @@ class Passwords(Service):
         """The operations in the journal that have changed something with the password in a place."""
         return [operation for operation in self.connection.operations.all() if _has_set(operation, place)]
 
-    def _typed(self, user: str) -> Secret:
-        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user))
+    def _typed(self, user: str, cluster: Cluster | str | None) -> Secret:
+        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
         check_password(password.reveal())
-        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True)) != password:
+        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
             raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password
 

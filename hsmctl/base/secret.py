@@ -87,22 +87,26 @@ class PromptKind(StrEnum):
 class Prompt(str):
     """The text of a question for a secret, which knows what it asks for."""
 
-    __slots__ = ("again", "kind", "owner")
+    __slots__ = ("again", "cluster", "kind", "owner")
     kind: PromptKind
     owner: str
     """The user or the file."""
     again: bool
     """Whether it asks for the same a second time, against typing errors."""
+    cluster: str
+    """The cluster that the text names, if any."""
 
-    def __new__(cls, kind: PromptKind, owner: str, *, again: bool = False) -> Self:
-        """For example "new password of ann, again"."""
-        prompt = super().__new__(cls, f"{kind} of {owner}{', again' if again else ''}")
+    def __new__(cls, kind: PromptKind, owner: str, *, again: bool = False, cluster: str = "") -> Self:
+        """For example "new password of ann, again"; `cluster` is named in the text."""
+        whose = f"{owner} on {cluster}" if cluster else owner
+        prompt = super().__new__(cls, f"{kind} of {whose}{', again' if again else ''}")
         prompt.kind, prompt.owner, prompt.again = kind, owner, again
+        prompt.cluster = cluster
         return prompt
 
     def repeated(self) -> Prompt:
         """The question that asks for the same again."""
-        return Prompt(self.kind, self.owner, again=True)
+        return Prompt(self.kind, self.owner, again=True, cluster=self.cluster)
 
 
 class SecretCache:

@@ -38,7 +38,7 @@ def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
     return filled(own, word)
 
 
-def depends_on_name(context: Context, cluster_id: str = "") -> bool:
+def depends_on_name(context: Context, cluster_id: str) -> bool:
     """Whether the settings of this cluster can only be known with its Name tag."""
     if cluster_id in context.cluster:
         return has_placeholder(_with_table(context, context.cluster[cluster_id]))

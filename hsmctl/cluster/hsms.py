@@ -366,7 +366,7 @@ class Hsms(Service):
         cluster, clients = self.account.cluster(found["cluster_id"]), self.connection.clients
         deadline = self.clock.monotonic() + _CLIENT_SECONDS
         told = {}
-        hosts = clients.names()
+        hosts = self.connection.host_names(cluster, clients.names())
         for host, state in in_parallel(hosts, clients.look, clock=self.clock, deadline=deadline):
             if isinstance(state, Failed):
                 told[f"client {host}"] = f"not checked ({state.error}): hsmctl client check {shell_word(host)}"

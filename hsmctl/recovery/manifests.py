@@ -123,7 +123,7 @@ def _unhealthy(report: CoverageReport) -> str:
     return "" if seen.counts.get(KEY_METRIC) else "CloudWatch has no key count"
 
 
-def crypto_user(connection: Connection, cluster_id: str = "") -> Login:
+def crypto_user(connection: Connection, cluster_id: str) -> Login:
     """The crypto user of a cluster."""
     if (login := connection.checking_login(cluster_id)) is None:
         raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)

@@ -43,7 +43,7 @@ class RecoveryReports(Service):
         regions = searching()
         if found := standby.best(regions, region):
             copy = standby.of_copy(found, newest, past, self.clock.now())
-            away = (copy, *self._standby(found, max(1, len(cluster.active_hsms)), past, reads))
+            away = (copy, *self._standby(cluster, found, max(1, len(cluster.active_hsms)), past, reads))
         else:
             away = (standby.of_no_region(regions, newest),)
         return RecoveryReport(
@@ -91,21 +91,22 @@ class RecoveryReports(Service):
         yield proof.of_proof(name, proof.newest_proof(drills), now, most)
 
     def _standby(
-        self, region: StandbyRegion, hsms: int, past: Sequence[PastDrill], reads: TimedReads
+        self, cluster: Cluster, region: StandbyRegion, hsms: int, past: Sequence[PastDrill], reads: TimedReads
     ) -> Iterator[RecoveryFinding]:
         quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
-        clients = self._ready_clients(region, reads)
+        clients = self._ready_clients(cluster, region, reads)
         yield from standby.of_quotas(region, hsms, quotas())
         yield standby.of_clone(region, hsms, past, self.clock.now())
         yield standby.of_clients(region, clients)
 
-    def _ready_clients(self, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
+    def _ready_clients(self, cluster: Cluster, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
+        """The hosts of the cluster and those of its clone can take over."""
         if region.clone and region.clone.active_hsms:
-            return reads.start_each(
-                self.connection.clients.names(),
-                partial(self._uses, region.clone),
-            )()
-        sources = {each.name: each.source for each in self.context.clients if each.source.startswith(("i-", "eni-"))}
+            usable = self.connection.clients.names()
+            hosts = (*self.connection.host_names(cluster, usable), *self.connection.host_names(region.clone, usable))
+            return reads.start_each(tuple(dict.fromkeys(hosts)), partial(self._uses, region.clone))()
+        entries = self.connection.context_of(cluster).clients
+        sources = {entry.name: entry.source for entry in entries if entry.source.startswith(("i-", "eni-"))}
         return reads.start_each(
             list(sources), lambda name: bool(self.use(AwsClusterGroups).addresses(region.name, sources[name]))
         )()

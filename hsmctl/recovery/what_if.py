@@ -53,7 +53,8 @@ class WhatIfs(Service):
     def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
         entries = self.connection.context_of(cluster).clients
         sources = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
-        looking = reads.start_each(self.connection.clients.names(), self.connection.clients.look)
+        hosts = self.connection.host_names(cluster, self.connection.clients.names())
+        looking = reads.start_each(hosts, self.connection.clients.look)
         places: dict[str, Outcome[ClientPlace]] = {}
         if sources and cluster.active_hsms:
             found = reads.start("the network", lambda: self._places(without_absent_hsms(cluster), sources))()

@@ -100,7 +100,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     found = connection.account.only(cluster)
     rows: list[FindingRow] = []
     seen: dict[str, Sequence[CoverageFinding | str]] = {}
-    names = hosts or connection.clients.names()
+    names = hosts or connection.host_names(found, connection.clients.names())
     seconds = max(1.0, deadline - session.age())
     for name, outcome in connection.use(ClientSetups).check(found, names, seconds=seconds, connect=True):
         if not isinstance(outcome, Failed):
