@@ -28,6 +28,9 @@ from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, aws_source, parse_source, read_secret
 from hsmctl.base.secret_names import name_problem
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_check import problems
+from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
 from hsmctl.token.io.pin_breaker import FileBreaker
@@ -314,3 +317,20 @@ def test_a_prompt_or_a_descriptor_is_not_read_again(tmp_path: Path) -> None:
         try_login(tmp_path, password, [])
         assert cache.of(source, "ann", pytest.fail) is password
     os.close(reader)
+
+
+def test_config_check_reports_such_a_name() -> None:
+    context = Context(
+        name="p", password=aws_source("ssm:hsm/app"), passwords={"ann": aws_source(f"ssm:{PARAMETER_ARN}")}
+    )
+    assert [problem.key for problem in problems(context)] == ["password"]
+
+
+def test_a_tokens_secret_is_compared_with_its_user_whatever_a_prompt_would_say() -> None:
+    stored = MemorySecrets()
+    stored.parameters["/ops"] = "ops:s3cret-pw"
+    outside = world.World()
+    outside.aws.client = lambda *_: stored
+    tokens = tuple(TokenEntry(name=name, module="/x.so", user="ops", password=aws_source("ssm:/ops")) for name in "ab")
+    connection = outside.hsmctl(Context(name="p", tokens=tokens))
+    assert connection.login(connection.token("a")).password.reveal() == "s3cret-pw"
