@@ -1,0 +1,141 @@
+"""Each condition under which an operation starts, goes on or is resumed, alone and at its limit."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Effect, Plan, Precondition, Step
+
+WAIT = Step(action="wait", says="wait", effect=Effect.WAIT)
+CHANGE = Step(action="change", says="change")
+DESTROY = Step(action="destroy", says="destroy", effect=Effect.DESTROY)
+
+
+class Engine:
+    """Runs plans whose steps only note that they ran."""
+
+    def __init__(self, folder):
+        self.world = World()
+        self.operations = self.world.hsmctl(folder=folder).operations
+        self.errors = {}
+        self.pause = 0
+        """Seconds between the checks of a step and its change."""
+        self.done = []
+        runner = Runner(self._run, lambda *_: None, fresh_checks=True)
+        self.playbook = Playbook(dict.fromkeys(("wait", "change", "destroy"), runner))
+
+    def _run(self, step, _):
+        self.world.clock.sleep(self.pause)
+        yield "calling"
+        if step.action in self.errors:
+            raise self.errors.pop(step.action)
+        self.done.append(step.action)
+        return {}
+
+    def apply(self, *steps, **changes):
+        plan = Plan(title="a change", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=steps)
+        list(self.operations.apply(replace(plan, **changes), self.playbook))
+
+    def interrupt(self, *steps, **changes):
+        self.errors[steps[0].action] = Unreachable("AWS", "no answer")
+        with pytest.raises(Unreachable):
+            self.apply(*steps, **changes)
+
+    def resume_unconfirmed(self):
+        (operation,) = self.operations.all()
+        list(self.operations.resume(operation.operation_id, self.playbook, confirmed=False))
+
+
+@pytest.fixture
+def engine(tmp_path):
+    return Engine(tmp_path)
+
+
+def test_a_plan_runs_until_its_confirmation_expires(engine):
+    engine.world.clock.sleep(CONFIRMATION_LIFE.total_seconds())
+    engine.apply(CHANGE)
+    engine.world.clock.sleep(1)
+    with pytest.raises(Conflict, match="the plan is older"):
+        engine.apply(DESTROY)
+    assert engine.done == ["change"]
+
+
+def test_a_step_is_not_sent_once_its_checks_are_older_than_five_minutes(engine):
+    engine.pause = 300
+    engine.apply(CHANGE)
+    engine.pause = 301
+    with pytest.raises(Unreachable, match="out of date"):
+        engine.apply(DESTROY, made_at=engine.world.clock.now())
+    assert engine.done == ["change"]
+
+
+def test_a_plan_of_another_account_does_not_run(engine):
+    with pytest.raises(Denied, match="planned for account 444455556666"):
+        engine.apply(DESTROY, account="444455556666")
+    assert engine.done == []
+
+
+def test_a_step_runs_only_in_its_states_of_the_cluster(engine):
+    in_active = replace(CHANGE, states=frozenset({ClusterState.ACTIVE}))
+    with pytest.raises(Conflict, match="needs state uninitialized"):
+        engine.apply(in_active, replace(DESTROY, states=frozenset({ClusterState.UNINITIALIZED})))
+    assert engine.done == ["change"]
+
+
+def test_resuming_needs_a_confirmation_if_a_later_step_cannot_be_undone(engine):
+    engine.interrupt(CHANGE, DESTROY, WAIT)
+    with pytest.raises(UsageError, match="confirmed again"):
+        engine.resume_unconfirmed()
+    assert engine.done == []
+
+
+def test_resuming_needs_no_confirmation_once_that_step_is_done(engine):
+    engine.errors["wait"] = Unreachable("AWS", "no answer")
+    with pytest.raises(Unreachable):
+        engine.apply(DESTROY, WAIT)
+    engine.resume_unconfirmed()
+    assert engine.done == ["destroy", "wait"]
+
+
+def test_an_operation_of_another_region_is_not_resumed(engine):
+    engine.interrupt(CHANGE, region="us-west-2")
+    with pytest.raises(Conflict, match="started in us-west-2"):
+        engine.resume_unconfirmed()
+    assert engine.done == []
+
+
+@pytest.mark.parametrize("place", [{"region": ""}, {"region": "us-west-2", "account": ""}])
+def test_an_operation_outside_aws_is_resumed_in_any_region(engine, place):
+    engine.interrupt(CHANGE, **place)
+    engine.resume_unconfirmed()
+    assert engine.done == ["change"]
+
+
+def test_an_operation_that_only_waited_before_a_refusal_is_closed(engine):
+    engine.errors["change"] = Denied("IAM refuses")
+    with pytest.raises(Denied):
+        engine.apply(WAIT, CHANGE)
+    engine.apply(DESTROY)
+    assert engine.done == ["wait", "destroy"]
+
+
+@pytest.mark.parametrize("other", [{"cluster_id": "cluster-other"}, {"account": ""}])
+def test_an_open_operation_blocks_only_its_own_target_in_its_own_account(engine, other):
+    engine.interrupt(CHANGE)
+    with pytest.raises(Conflict, match="has an open operation"):
+        engine.apply(DESTROY)
+    engine.apply(DESTROY, **other)
+    assert engine.done == ["destroy"]
+
+
+@pytest.mark.parametrize(
+    ("holds", "waiver", "waived"), [(False, "--allow", "a reason"), (False, "", ""), (True, "--allow", "")]
+)
+def test_a_reason_waives_only_a_failed_check_that_has_a_waiver(holds, waiver, waived):
+    assert Precondition(what="it is safe", holds=holds, waiver=waiver).waived_by("a reason").waived == waived
