@@ -24,6 +24,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection, Service
+from hsmctl.host.rules.user import check_name
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.activation_steps import (
     FIRST_ADMIN,
@@ -36,7 +37,6 @@ from hsmctl.initialization.rules.activation_steps import (
 )
 from hsmctl.initialization.rules.up_steps import has_addresses
 
-_NAME_LENGTH = 31
 _DIGEST_KEY = b"hsmctl activation"
 _SAID_PATH = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 _SINKS = ("sink", "admin_sink")
@@ -57,8 +57,9 @@ class Activations(Service):
             Conflict: the cluster is not INITIALIZED, or a storage place is not empty.
             UsageError: a storage place is missing, both are the same, or the second admin's name is invalid.
         """
+        name = check_name(name)
         first = self.use(Passwords).place(FIRST_ADMIN, first, cluster)
-        second = self.use(Passwords).place(name.lower(), second, cluster)
+        second = self.use(Passwords).place(name, second, cluster)
         self._check(cluster, first, second, name)
         steps = (
             self._writing("first", FIRST_ADMIN, first),
@@ -93,9 +94,8 @@ class Activations(Service):
             why = "the two admin passwords must be saved in different places" if first else "--sink is missing"
             hint = "--sink file:/media/a/admin --second-sink file:/media/b/admin2"
             raise UsageError("where to save the passwords", why, hint)
-        if not name or len(name) > _NAME_LENGTH or name == FIRST_ADMIN or ":" in name:
-            why = "the name must have 1 to 31 characters, contain no colon and differ from admin"
-            raise UsageError(f"second admin {name}", why, "--second-admin anna")
+        if name == FIRST_ADMIN:
+            raise UsageError(f"second admin {name}", "the name must differ from admin", "--second-admin anna")
         for word, user in ((first, FIRST_ADMIN), (second, name)):
             self.use(Passwords).storage(word, user).check_free()
 

@@ -162,7 +162,8 @@ def test_the_password_stays_saved_if_the_answer_is_lost(tmp_path: Path) -> None:
         ("file:/x", "file:/x", "anna", "must be saved in different places"),
         ("file:/x", "file:/y/../x", "anna", "must be saved in different places"),
         ("file:/x", "file:/y", "admin", "differ from admin"),
-        ("file:/x", "file:/y", "a:b", "differ from admin"),
+        ("file:/x", "file:/y", "Admin", "differ from admin"),
+        *(("file:/x", "file:/y", name, "letters, digits and underscores") for name in ("a:b", "anna-b", "", "a" * 32)),
         ("paper", "file:/y", "anna", "not a file"),
     ],
 )
@@ -173,6 +174,13 @@ def test_two_places_and_a_valid_second_name_are_needed(
     with pytest.raises(UsageError, match=says):
         connection.use(Activations).plan(connection.account.only(None), first, second, name)
     assert hsm.activations == 0
+
+
+def test_the_second_admin_is_planned_with_the_name_that_cloudhsm_stores(tmp_path: Path) -> None:
+    _, connection, _ = prepared(tmp_path)
+    places = (f"file:{tmp_path / 'admin'}", f"file:{tmp_path / 'anna'}")
+    plan = connection.use(Activations).plan(connection.account.only(None), *places, "Anna")
+    assert "create a second admin, anna" in [step.says for step in plan.steps]
 
 
 def test_an_existing_password_file_is_not_overwritten(tmp_path: Path) -> None:
