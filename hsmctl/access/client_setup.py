@@ -40,6 +40,7 @@ from hsmctl.host.rules.client_check import (
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
+from hsmctl.host.rules.serving import hsm_addresses
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -336,8 +337,14 @@ class ClientSetups(Service):
 
     def _findings(self, cluster: Cluster, state: ClientState) -> tuple[ClientFinding, ...]:
         trusted = {path: ends for path, pem in state.ca_files.items() if (ends := self._ends(pem, cluster))}
+        others = [other for other in self.account.described() if other.cluster_id != cluster.cluster_id]
+        foreign = {address: other.cluster_id for other in others for address in hsm_addresses(other)}
         expected = ExpectedClient(
-            cluster_id=cluster.cluster_id, hsm_type=cluster.hsm_type, hsms=cluster.hsms, trusted=trusted
+            cluster_id=cluster.cluster_id,
+            hsm_type=cluster.hsm_type,
+            hsms=cluster.hsms,
+            trusted=trusted,
+            foreign=foreign,
         )
         return check_client(state, expected, self.clock.now())
 

@@ -80,7 +80,7 @@ class CliConsole:
         self._client = client
         self._machine, self._files, entry = client
         self._cli = entry.cli or CLI
-        self._environment = ("env", f"CLOUDHSM_CONFIG_FILENAME={config}") if config else ()
+        self._has_own_file = bool(config)
         self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
         self._cluster_id = cluster_id
         self._gate = gate
@@ -218,7 +218,8 @@ class CliConsole:
     @contextmanager
     def _conversation(self) -> Iterator[CliDialog]:
         """Open an interactive session."""
-        words = (*self._environment, self._cli, "interactive", *self._which)
+        # The host's environment may name another file than the one that was checked.
+        words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, "interactive", *self._which)
         with ExitStack() as stack:
             terminal = self._machine.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
             stack.callback(terminal.close)
@@ -233,5 +234,5 @@ class CliConsole:
     @property
     def _which(self) -> tuple[str, ...]:
         """The option that selects the cluster, if the host has configurations for several."""
-        several = len(self._configuration.clusters) > 1 or self._environment
+        several = len(self._configuration.clusters) > 1 or self._has_own_file
         return ("--cluster-id", self._cluster_id) if several else ()

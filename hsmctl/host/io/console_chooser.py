@@ -26,7 +26,8 @@ class ConsoleChooser:
     def open(self, cluster_id: str, host: str | None = None, config: str = "") -> Iterator[CliConsole]:
         """Open cloudhsm-cli on this host, or on the first host of the context that answers and serves the cluster.
 
-        `config` is a file on the host that replaces its configuration.
+        `config` is a file on the host that replaces its configuration. An empty `cluster_id`, that of a token which
+        names no cluster, means the only cluster.
 
         Raises:
             NotServed: the hosts that answered are not configured for the cluster.
@@ -41,6 +42,7 @@ class ConsoleChooser:
                 "users, quorum and policies of a cluster can only be read through cloudhsm-cli",
                 ADD_CLIENT,
             )
+        cluster_id = cluster_id or self.account.only(None).cluster_id
         with ExitStack() as stack:
             yield self._first_serving(stack, names, cluster_id, config)
 

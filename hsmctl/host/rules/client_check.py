@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Hsm
@@ -124,6 +124,8 @@ class ExpectedClient:
     hsms: Sequence[Hsm]
     trusted: Mapping[str, datetime | None]
     """The files on the host that hold the cluster's CA, with its expiry."""
+    foreign: Mapping[str, str] = field(default_factory=dict)
+    """The ids of other clusters, by the addresses of their HSMs."""
 
 
 def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[str, ...]:
@@ -162,7 +164,11 @@ def _component(state: ClientState, component: Component, expected: ExpectedClien
         yield what, FindingLevel.BAD, says, configure
         return
     retry = component.configuration.retry_mode or "standard"
-    yield "addresses", *_addresses(entry, expected_addresses(expected.hsms, entry.addresses)), configure
+    yield (
+        "addresses",
+        *_addresses(entry, expected_addresses(expected.hsms, entry.addresses), expected.foreign),
+        configure,
+    )
     yield "CA", *_ca(entry, now, expected.trusted), f"hsmctl client install-ca {shell_word(state.host)}"
     yield _availability_check(entry)
     yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
@@ -197,11 +203,15 @@ def _file_mode(component: Component) -> _Result:
     return "mode", level, f"{component.mode:04o}", f"writable by other users: chmod go-w {shell_word(component.path)}"
 
 
-def _addresses(entry: ConfiguredCluster, addresses: Sequence[str]) -> tuple[FindingLevel, str]:
+def _addresses(
+    entry: ConfiguredCluster, addresses: Sequence[str], foreign: Mapping[str, str]
+) -> tuple[FindingLevel, str]:
     """Compare the configured addresses with those of the cluster's HSMs."""
     have, want = set(entry.addresses), set(addresses)
     if UNCONFIGURED in have or not have:
         return FindingLevel.BAD, "never configured"
+    if others := sorted({foreign[address] for address in have if address in foreign}):
+        return FindingLevel.BAD, f"has addresses of {', '.join(others)}"
     gone, lacking = sorted(have - want), sorted(want - have)
     if not have & want:
         return FindingLevel.BAD, f"none of the configured addresses is an HSM of the cluster: {', '.join(gone)}"

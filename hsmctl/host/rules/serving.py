@@ -30,8 +30,6 @@ class NotServed(Conflict):
     """No host that was asked serves the cluster. Nothing was sent to an HSM, and the answer is unknown."""
 
     exit_code = ExitCode.UNKNOWN
-    other_clusters: tuple[str, ...] = ()
-    """The clusters that those hosts are configured for instead."""
 
 
 def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iterable[Cluster]) -> Serving:
@@ -68,6 +66,7 @@ def hsm_addresses(cluster: Cluster) -> frozenset[str]:
 def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
     """The error for hosts, with their names, of which none serves the cluster."""
     cluster_id = cluster.cluster_id
+    names = [name for name, _ in hosts]
     reasons = [f"{name} {judged.why}" for name, judged in hosts]
     unused_hosts = [name for name, judged in hosts if not judged.other_clusters]
     if not hsm_addresses(cluster):
@@ -76,11 +75,9 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     elif unused_hosts:
         hint = f"hsmctl client configure {shell_word(unused_hosts[0])} --cluster {cluster_id}"
     else:
-        hint = f"use a client host that is configured for it; to check them: hsmctl client check --cluster {cluster_id}"
-    names = [name for name, _ in hosts]
-    error = NotServed(f"cannot read {cluster_id} through {some(names)}", "; ".join(reasons), hint)
-    error.other_clusters = tuple(dict.fromkeys(other for _, judged in hosts for other in judged.other_clusters))
-    return error
+        switch = f"hsmctl client configure {shell_word(names[0])} --cluster {cluster_id}"
+        hint = f"use another client host, or switch this one and its applications to the cluster: {switch}"
+    return NotServed(f"cannot read {cluster_id} through {some(names)}", "; ".join(reasons), hint)
 
 
 def _configured_for_others(configuration: ClientConfiguration, others: Sequence[Cluster]) -> Serving:

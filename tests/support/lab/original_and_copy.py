@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from support.forked_runs import CLIENT, data, hsmctl, own_lab
@@ -26,6 +26,8 @@ class OriginalAndCopy:
     """The id of the restored cluster; its name is `copy`."""
     backup: str
     installations: dict[str, Installation]
+    addresses: dict[str, list[str]] = field(default_factory=dict)
+    """The addresses of the HSMs, by cluster id, as they were when a host was first pointed at the cluster."""
 
     @property
     def context_file(self) -> Path:
@@ -37,13 +39,18 @@ class OriginalAndCopy:
 
     def point(self, host: str, *clusters: str) -> None:
         """Configure a host with the addresses of these clusters and without a cluster id, as `client fix` does."""
-        addresses = [address for cluster in clusters for address in data(f"hsm list {cluster}", "[].address")]
+        addresses = [address for cluster in clusters for address in self._addresses(cluster)]
         for component in ("cli", "pkcs11"):
             document = json.loads((self.folder / CLIENT / "etc" / f"cloudhsm-{component}.cfg").read_text())
             entry = document["clusters"][0]["cluster"]
             entry.pop("cluster_id", None)
             entry["servers"] = [{"hostname": address, "port": 2223, "enable": True} for address in addresses]
             self.installations[host].configuration(component).write_text(json.dumps(document))
+
+    def _addresses(self, cluster: str) -> list[str]:
+        if cluster not in self.addresses:
+            self.addresses[cluster] = data(f"hsm list {cluster}", "[].address")
+        return self.addresses[cluster]
 
 
 def restore(backup: str, name: str) -> str:

@@ -1,0 +1,200 @@
+"""Proves which host serves a cluster, and that cloudhsm-cli and a PKCS#11 library are used only there."""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import contextmanager, nullcontext
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.host.memory_clients import MemoryConsole, MemoryConsoles
+from support.world import CLUSTER, ZONES, FakeClock, World, aws_context, hsm, three_hsms
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.secret import Secret
+from hsmctl.base.settings import Context
+from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.host.io.client_hosts import HostConnections
+from hsmctl.host.library_check import LibraryCheck
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
+from hsmctl.host.rules.serving import NotServed, serving
+from hsmctl.token.login import Login
+from hsmctl.token.replicas import cluster_tokens
+
+COPY = "cluster-copy2345677"
+OWN = "127.16.1.10"
+OF_COPY = "127.16.8.10"
+GONE = "127.16.7.10"
+LIBRARY = "/opt/cloudhsm/lib/libcloudhsm_pkcs11.so"
+
+
+def copy():
+    return replace(three_hsms(), cluster_id=COPY, hsms=(hsm("hsm-ddddddddddd", ZONES[0], OF_COPY),), tags={})
+
+
+def two_clusters() -> World:
+    world = World()
+    world.plane.held[COPY] = copy()
+    return world
+
+
+def entry(*addresses: str, cluster_id: str = "") -> ConfiguredCluster:
+    return ConfiguredCluster(cluster_id=cluster_id, addresses=addresses)
+
+
+@pytest.mark.parametrize(
+    ("entries", "why"),
+    [
+        ([entry(OWN)], ""),
+        ([entry(GONE, OWN)], ""),
+        ([entry(OF_COPY, cluster_id=COPY), entry(OWN, cluster_id=CLUSTER)], ""),
+        ([entry(OF_COPY)], f"serves {COPY}"),
+        ([entry(OF_COPY, cluster_id=CLUSTER)], f"serves {COPY}"),
+        ([entry(OWN, OF_COPY)], f"also has addresses of {COPY}, so either cluster may answer"),
+        ([entry(OWN, cluster_id=COPY)], f"is configured for {COPY}"),
+        ([entry(GONE, cluster_id=CLUSTER)], f"is configured for {GONE}, where the cluster has no HSM"),
+        ([entry(UNCONFIGURED)], "was never configured"),
+        ([], "has no configuration for it"),
+    ],
+)
+def test_only_addresses_prove_it(entries: list[ConfiguredCluster], why: str) -> None:
+    judged = serving(ClientConfiguration(clusters=tuple(entries)), three_hsms(), [three_hsms(), copy()])
+    assert (judged.serves, judged.why) == (not why, why)
+
+
+def test_an_ipv6_address_counts_and_that_of_a_deleted_hsm_does_not() -> None:
+    dual = replace(three_hsms(), hsms=(replace(three_hsms().hsms[0], address6="2001:DB8:0::1"),))
+    former = replace(copy(), hsms=(hsm("hsm-ddddddddddd", ZONES[0], OF_COPY, HsmState.DELETED),))
+    assert serving(ClientConfiguration(clusters=(entry("2001:db8::1", OF_COPY),)), dual, [former]).serves
+
+
+class PointedConsoles(MemoryConsoles):
+    def __init__(self, world: World, **addresses: tuple[str, ...]) -> None:
+        super().__init__(world.consoles.cluster, *addresses)
+        self._addresses = addresses
+
+    @contextmanager
+    def open(self, host, cluster_id, config=""):
+        with super().open(host, cluster_id):
+            yield MemoryConsole(replace(self.cluster, addresses=self._addresses[host]), cluster_id, host)
+
+
+def test_another_cluster_counts_although_the_context_does_not_list_it() -> None:
+    world = two_clusters()
+    world.consoles = PointedConsoles(world, app1=(OWN, OF_COPY), app2=(OWN,))
+    console = world.hsmctl(replace(aws_context(), clusters=(CLUSTER,))).console
+    assert console.speaker(CLUSTER) == "app2"
+    with pytest.raises(NotServed, match=f"app1 also has addresses of {COPY}"), console.open(CLUSTER, "app1"):
+        pytest.fail("the named host was used")
+
+
+def test_a_host_that_did_not_answer_is_named_beside_one_that_serves_another_cluster() -> None:
+    world = two_clusters()
+    world.consoles = PointedConsoles(world, app1=(OWN,), app2=(OF_COPY,))
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
+    with pytest.raises(Unreachable, match=f"app2 serves {COPY}; app1 could not be asked"):
+        world.hsmctl().console.speaker(CLUSTER)
+
+
+def test_a_token_without_a_cluster_means_the_only_cluster() -> None:
+    assert World().hsmctl().console.speaker("") == "app1"
+
+
+@pytest.mark.parametrize("via", ["control", "host", "login"])
+def test_a_cluster_without_hsms_never_passes(via: str) -> None:
+    world = two_clusters()
+    world.plane.held[COPY] = replace(copy(), hsms=())
+    ran = hsmctl(world, "sync", "check", COPY, "--via", via)
+    assert (ran.code, "has no ACTIVE HSM" in ran.out) == (ExitCode.UNKNOWN, True)
+
+
+def test_client_check_fails_a_component_that_has_addresses_of_two_clusters() -> None:
+    world = two_clusters()
+    world.clients.hosts["app1"] += (OF_COPY,)
+    ran = hsmctl(world, "client", "check", "app1", "--cluster", CLUSTER)
+    assert (ran.code, f"has addresses of {COPY}" in ran.out) == (ExitCode.NO, True)
+
+
+class SkippingClock(FakeClock):
+    """Real time, which the programs on a host need, plus what was slept."""
+
+    def monotonic(self) -> float:
+        return time.monotonic() + super().monotonic()
+
+
+class Library:
+    """A PKCS#11 library on this machine, with its configuration in a folder."""
+
+    def __init__(self, folder, context: Context | None = None, **token) -> None:
+        self.world = two_clusters()
+        self.clock = SkippingClock()
+        self.file = folder / "cloudhsm-pkcs11.cfg"
+        self.context = replace(
+            context or aws_context(),
+            clients=(ClientEntry(name="local", config_folder=str(folder)),),
+            tokens=(TokenEntry(**{"name": "orders", "module": LIBRARY, "cluster": CLUSTER} | token),),
+        )
+        self.account = lambda: self.world.hsmctl().account
+        self._check = LibraryCheck(
+            self.context, lambda: HostConnections({}), lambda: self.account(), lambda *_: nullcontext(), self.clock
+        )
+
+    def point(self, address: str, cluster_id: str = "") -> None:
+        cluster = {"cluster_id": cluster_id, "servers": [{"hostname": address}]}
+        self.file.write_text(json.dumps({"clusters": [{"cluster": cluster}]}))
+
+    def refusal(self) -> str:
+        (replica,) = cluster_tokens(self.context, CLUSTER)
+        try:
+            with self._check.gate(replica, Login("app", Secret("only a test")), self.clock.monotonic() + 60):
+                return ""
+        except Unreachable as error:
+            return error.why
+
+
+@pytest.mark.parametrize("cluster", [CLUSTER, ""])
+def test_no_login_through_a_library_that_was_switched_to_another_cluster(tmp_path, cluster: str) -> None:
+    library = Library(tmp_path, cluster=cluster)
+    library.point(OWN)
+    assert library.refusal() == ""
+    library.point(OF_COPY)
+    library.clock.sleep(11)
+    assert library.refusal() == f"local serves {COPY}"
+
+
+def test_the_file_in_the_environment_of_the_token_is_the_one_that_counts(tmp_path) -> None:
+    own_file = tmp_path / "own.cfg"
+    library = Library(tmp_path, environment={"CLOUDHSM_CONFIG_FILENAME": str(own_file)})
+    library.point(OF_COPY)
+    library.file.rename(own_file)
+    library.point(OWN)
+    assert library.refusal() == f"local serves {COPY}"
+
+
+def test_only_the_library_of_cloudhsm_needs_a_configuration(tmp_path) -> None:
+    assert "No such file" in Library(tmp_path).refusal()
+    assert Library(tmp_path, module="/usr/lib/p11-kit-client.so").refusal() == ""
+
+
+@pytest.mark.parametrize(("context", "warns"), [(aws_context(), True), (Context(name="only-tokens"), False)])
+def test_without_aws_only_a_cluster_id_stops_a_login(tmp_path, caplog, context: Context, warns: bool) -> None:
+    def no_aws():
+        raise Unreachable("AWS", "no answer")
+
+    library = Library(tmp_path, context)
+    library.account = no_aws
+    library.point(OF_COPY, COPY)
+    assert library.refusal() == "its library is configured for another cluster"
+    library.point(OWN)
+    assert library.refusal() == ""
+    assert ("cannot check that token orders serves" in caplog.text) is warns
+
+
+def test_the_keys_of_a_cluster_are_not_read_from_the_token_of_another() -> None:
+    context = replace(aws_context(), tokens=(TokenEntry(name="orders", module=LIBRARY, cluster=CLUSTER),))
+    ran = hsmctl(two_clusters(), "key", "list", COPY, context=context)
+    assert (ran.code, ran.out) == (ExitCode.UNKNOWN, "")
+    assert f"token orders belongs to {CLUSTER}" in ran.err
