@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
+from typing import Any
 
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 from hsmctl.lab.aws.router import Gap
@@ -26,6 +27,7 @@ def gaps(account_id: str, access_key_id: str, rest: AwsService) -> Mapping[tuple
         ("iam", "GetAccountSummary"): lambda call: _with_root_mfa(rest.answer(call)),
         ("iam", "GetCredentialReport"): lambda call: _written_now(rest.answer(call)),
         ("monitoring", "ListMetrics"): lambda call: _each_metric_once(rest.answer(call)),
+        ("secretsmanager", "PutSecretValue"): lambda call: _put_keeping_labels(call, rest),
         ("ssm", "PutParameter"): lambda call: rest.answer(_with_default_key(call)),
     }
 
@@ -43,14 +45,43 @@ def caller_arn(account_id: str, access_key_id: str, rest: AwsService, call: Call
 
 def _with_default_key(call: Call) -> Call:
     """PutParameter without KeyId encrypts with aws/ssm, also when it overwrites; moto would keep the earlier key."""
+    request = _request(call)
+    if request.get("Type") != "SecureString" or request.get("KeyId"):
+        return call
+    return _other_request(call, "PutParameter", {**request, "KeyId": "alias/aws/ssm"})
+
+
+def _put_keeping_labels(call: Call, rest: AwsService) -> Answer:
+    """PutSecretValue moves only the labels that it names; moto takes all others off the version that was current."""
+    request = _request(call)
+    secret = {"SecretId": request.get("SecretId", "")}
+    described = rest.answer(_other_request(call, "DescribeSecret", secret))
+    answer = rest.answer(call)
+    moved = request.get("VersionStages") or ["AWSCURRENT"]
+    if described.status != 200 or answer.status != 200 or "AWSCURRENT" not in moved:
+        return answer
+    for version, labels in json.loads(described.body).get("VersionIdsToStages", {}).items():
+        if "AWSCURRENT" in labels:
+            for label in sorted(set(labels) - {"AWSPREVIOUS", *moved}):
+                update = {**secret, "VersionStage": label, "MoveToVersionId": version}
+                rest.answer(_other_request(call, "UpdateSecretVersionStage", update))
+    return answer
+
+
+def _request(call: Call) -> dict[str, Any]:
+    """The members of a JSON request; none if it is malformed, which moto reports."""
     try:
         request = json.loads(call.body)
     except ValueError:
-        return call
-    if not isinstance(request, dict) or request.get("Type") != "SecureString" or request.get("KeyId"):
-        return call
-    body = json.dumps({**request, "KeyId": "alias/aws/ssm"}).encode()
-    return replace(call, body=body, headers={**call.headers, "content-length": str(len(body))})
+        return {}
+    return request if isinstance(request, dict) else {}
+
+
+def _other_request(call: Call, operation: str, request: Mapping[str, object]) -> Call:
+    """A JSON request of the same caller to the same service."""
+    body = json.dumps(request).encode()
+    target = f"{call.headers['x-amz-target'].rpartition('.')[0]}.{operation}"
+    return replace(call, body=body, headers={**call.headers, "x-amz-target": target, "content-length": str(len(body))})
 
 
 def _with_root_mfa(answer: Answer) -> Answer:
