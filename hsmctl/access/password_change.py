@@ -10,7 +10,15 @@ from typing import TYPE_CHECKING
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Admins
 from hsmctl.access.io.password_storage import PasswordStorage
-from hsmctl.access.password_rotation import FINGERPRINT, PasswordRotation, dated_suffix, fingerprint
+from hsmctl.access.password_rotation import (
+    FINGERPRINT,
+    KEPT_IN,
+    PasswordRotation,
+    dated_suffix,
+    fingerprint,
+    holds,
+    is_filled,
+)
 from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.access.user_inputs import RoleInputs
@@ -33,9 +41,6 @@ from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
-
-_KEPT_IN = "old_password_kept_in"
-"""The result of a step that has copied the old password."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,7 +69,7 @@ class PasswordChanges(Service):
         """The steps that set the password, with what comes before and after them."""
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
-        if not sink and place not in ("", FROM_CONTEXT) and passwords.storage(place, user.name).read() is not None:
+        if not sink and place not in ("", FROM_CONTEXT) and is_filled(passwords.storage(place, user.name)):
             return self._plan_rotation(cluster, access, RoleInputs.of(setting[0].inputs), setting, place)
         return self._plan_given(cluster, access, user, setting, place)
 
@@ -200,10 +205,10 @@ class PasswordChanges(Service):
         storage = self._storage(step)
         suffix = RotationInputs.of(step.inputs).copy_suffix
         yield from self.use(PasswordRotation).keep(storage, suffix)
-        return {_KEPT_IN: storage.copy(suffix).says}
+        return {KEPT_IN: storage.copy(suffix).says}
 
     def _stage(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        password = yield from self.use(PasswordRotation).stage(self._storage(step), keep_stale=_KEPT_IN in found)
+        password = yield from self.use(PasswordRotation).stage(self._storage(step), keep_stale=KEPT_IN in found)
         return {FINGERPRINT: fingerprint(password)}
 
     def _change(self, step: Step, found: StepResults) -> Wait[StepResults]:
@@ -256,7 +261,7 @@ class PasswordChanges(Service):
         else:
             password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
         results: StepResults = {}
-        if _KEPT_IN not in found and storage.read() not in (None, password):
+        if KEPT_IN not in found and not holds(storage, password):
             # A clone may have been made since the plan, and earlier versions planned no copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             if self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):

@@ -11,7 +11,7 @@ from datetime import datetime
 
 from hsmctl.access.io.password_storage import PasswordStorage
 from hsmctl.access.passwords import Passwords, new_password
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import REPLACED_SUFFIX, Secret
 from hsmctl.change.rules.operation import OperationState
@@ -19,6 +19,8 @@ from hsmctl.connection import Service
 
 FINGERPRINT = "new_password_fingerprint"
 """The result of the step that saves a pending password."""
+KEPT_IN = "old_password_kept_in"
+"""The result of a step that has copied the old password."""
 _FINGERPRINT_KEY = b"hsmctl pending password"
 
 
@@ -32,7 +34,10 @@ class PasswordRotation(Service):
                 continue
             inputs = operation.plan.steps[0].inputs if operation.plan.steps else {}
             suffix = inputs.get("copy_suffix")
-            if suffix and inputs.get("sink") == storage.word and storage.copy(suffix).read() == storage.read():
+            if not suffix or inputs.get("sink") != storage.word or KEPT_IN not in operation.found:
+                continue
+            kept = storage.copy(suffix).read()
+            if kept is not None and holds(storage, kept):
                 return suffix
         return self.new_suffix()
 
@@ -65,6 +70,7 @@ class PasswordRotation(Service):
         password = new_password()
         yield f"writing {pending.says}"
         pending.replace(password)
+        pending.read()  # it has the format of the old value, which can be another user's
         yield from self._shown(pending, password)
         return password
 
@@ -103,7 +109,7 @@ class PasswordRotation(Service):
 
     def promote(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
         """Replace the stored password by the pending one, which is removed once the store shows that."""
-        if storage.read() != password:
+        if not holds(storage, password):
             yield f"writing {storage.says}"
             storage.replace(password)
             yield from self._shown(storage, password)
@@ -113,9 +119,25 @@ class PasswordRotation(Service):
 
     def _shown(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
         def read_new() -> Secret | None:
-            return password if storage.read() == password else None
+            return password if holds(storage, password) else None
 
         yield from self.use(Passwords).visible(storage, read_new)
+
+
+def is_filled(storage: PasswordStorage) -> bool:
+    """Whether something is stored, also if it is no usable password."""
+    try:
+        return storage.read() is not None
+    except UsageError:
+        return True
+
+
+def holds(storage: PasswordStorage, password: Secret) -> bool:
+    """Whether this password is stored, and not another or an unusable one."""
+    try:
+        return storage.read() == password
+    except UsageError:
+        return False
 
 
 def fingerprint(password: Secret) -> str:

@@ -2,8 +2,8 @@
 
 KMS checks its requirements itself, so one that hsmctl cannot read is a warning: it must not delay the end of an outage.
 
-A new password of kmsuser exists only in memory, between the step that sets it and the step that gives it to KMS. If an
-operation is resumed between the two, another password is set.
+Unless the context stores it, a new password of kmsuser exists only in memory, between the step that sets it and the
+step that gives it to KMS. If an operation is resumed between the two, the password is set again.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from datetime import timedelta
 from functools import partial
 
 from hsmctl.access.admins import Act, Admins
-from hsmctl.access.passwords import Passwords, new_password
+from hsmctl.access.io.password_storage import PasswordStorage
+from hsmctl.access.password_rotation import PasswordRotation, is_filled
+from hsmctl.access.password_sharing import PasswordSharing
+from hsmctl.access.passwords import FROM_CONTEXT, Passwords, new_password
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -63,7 +66,7 @@ _BY_HAND = ("INTERNAL_ERROR", "NETWORK_ERRORS", "USER_LOGGED_IN")
 _LIMIT = timedelta(minutes=30)
 """How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
 _ERROR_RECORD = "key-store-error"
-_SET_PASSWORD = f"set a random password for {KMS_USER}; create the user where it is missing"
+_SET_PASSWORD = f"set the password of {KMS_USER}; create the user where it is missing"
 _UPDATE, _DESCRIBE = "kms:UpdateCustomKeyStore", "kms:DescribeCustomKeyStores"
 
 NewPasswords = dict[str, Secret]
@@ -76,6 +79,14 @@ class PasswordInputs(Inputs):
 
     typed: str
     """Empty if an earlier step sets it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class KmsUserInputs(Inputs):
+    """Which password kmsuser gets."""
+
+    renew: str | None = None
+    """Set if a new password replaces the stored one."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -123,12 +134,17 @@ class KeyStores(Service):
         setting = () if typed else (self._password_step(access),)
         access = AdminAccess.of(setting[0].inputs) if setting else access
         planned = (*setting, create_step(name, anchor, access, typed=typed))
-        return self._plan(
+        plan = self._plan(
             f"create key store {name}",
             cluster.cluster_id,
             planned,
             (*self._checks.of_new_store(facts), *required, fits),
         )
+        if typed:
+            return plan
+        place = self.use(Passwords).place(KMS_USER, cluster=cluster)
+        reused = self.use(PasswordSharing).reuse_warnings(cluster, KMS_USER, place)
+        return replace(plan, warnings=(*plan.warnings, *reused))
 
     def connect(self, store: KeyStore, host: str | None) -> Plan:
         """Connect a key store and wait for the result.
@@ -157,17 +173,20 @@ class KeyStores(Service):
             UsageError: the other cluster is its own.
         """
         code = last_error(store, self.journal)
-        cluster = self._cluster_after_repair(store, code, to, asked=password is KmsPassword.NEW)
+        asked = password is KmsPassword.NEW
+        cluster = self._cluster_after_repair(store, code, to, asked=asked)
+        renewed = self._stored_password(cluster.cluster_id) if asked else None
         facts = self._checks.facts(cluster, access.host)
         login = preflight.user_can_log_in(facts, "omit --ask-password")
         if password is None and (code in NEEDS_PASSWORD or not (login.holds or login.unknown)):
             password = KmsPassword.NEW
         required = (*preflight.cluster_requirements(facts, 2 if to else 1), preflight.user_suits(facts))
         required += () if password is KmsPassword.NEW else (login,)
-        planned = tuple(self._repair_steps(store, access, password))
+        planned = tuple(self._repair_steps(store, access, password, renewed))
         safety = (*self._no_outage(store), *(self._can_move(store, to) if to else ()))
         plan = self._plan(f"repair key store {store.name}", cluster.cluster_id, planned, _waivable(required), safety)
-        return replace(plan, warnings=(*_repair_warnings(code, to), *plan.warnings))
+        storage_warnings = renewed.replacement_warnings() if renewed else ()
+        return replace(plan, warnings=(*_repair_warnings(code, to), *storage_warnings, *plan.warnings))
 
     def delete(self, store: KeyStore) -> Plan:
         """Delete a disconnected key store without keys; the cluster stays."""
@@ -217,8 +236,10 @@ class KeyStores(Service):
     def _changes(self) -> AwsStoreChanges:
         return self.use(AwsStoreChanges)
 
-    def _repair_steps(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None) -> Iterator[Step]:
-        setting = (self._password_step(access),) if password is KmsPassword.NEW else ()
+    def _repair_steps(
+        self, store: KeyStore, access: AdminAccess, password: KmsPassword | None, renewed: PasswordStorage | None
+    ) -> Iterator[Step]:
+        setting = (self._password_step(access, renewed),) if password is KmsPassword.NEW else ()
         access = AdminAccess.of(setting[0].inputs) if setting else access
         if store.state == CONNECTED and setting:
             yield login_step(access)
@@ -241,8 +262,8 @@ class KeyStores(Service):
             raise Conflict(unmet.refusal, unmet.why, unmet.fix)
         return cluster
 
-    def _password_step(self, access: AdminAccess) -> Step:
-        """Create kmsuser where it is missing, and set a random password, which also unlocks it.
+    def _password_step(self, access: AdminAccess, renewed: PasswordStorage | None = None) -> Step:
+        """Create kmsuser where it is missing, and set its password, which also unlocks it; `renewed` gets a new one.
 
         If the client host cannot be asked, an unmet requirement says why.
         """
@@ -261,7 +282,29 @@ class KeyStores(Service):
             )
         else:
             access = replace(access, host=AdminAccess.of(ready[0].inputs).host)
-        return replace(access.step(KmsAction.SET_KMS_USER, _SET_PASSWORD), preconditions=ready)
+        inputs = KmsUserInputs(renew="yes" if renewed else None)
+        says = f"{self._password_words(access.cluster_id, renewed)}; create the user where it is missing"
+        return replace(access.step(KmsAction.SET_KMS_USER, says, Effect.CHANGE, inputs), preconditions=ready)
+
+    def _password_words(self, cluster_id: str, renewed: PasswordStorage | None) -> str:
+        """Which password kmsuser gets."""
+        if renewed:
+            return f"set a random password for {KMS_USER}, which replaces the one in {renewed.says}"
+        passwords = self.use(Passwords)
+        place = passwords.place(KMS_USER, cluster=cluster_id)
+        if not place:
+            return f"set a random password for {KMS_USER}"
+        if passwords.has(place, KMS_USER, cluster_id):
+            return f"set the password in {passwords.says(place, KMS_USER)} for {KMS_USER}"
+        return f"set a random password for {KMS_USER}, saved first in {passwords.says(place, KMS_USER)}"
+
+    def _stored_password(self, cluster_id: str) -> PasswordStorage | None:
+        """The storage that holds a password of kmsuser, if hsmctl can replace it there."""
+        place = self.use(Passwords).place(KMS_USER, cluster=cluster_id)
+        if place in ("", FROM_CONTEXT):
+            return None
+        storage = self.use(Passwords).storage(place, KMS_USER)
+        return storage if is_filled(storage) else None
 
     def _no_outage(self, store: KeyStore) -> tuple[Precondition, ...]:
         if store.state != CONNECTED:
@@ -320,8 +363,8 @@ class KeyStores(Service):
             precondition.check()
         with self.connection.console.open(cluster_id, host) as console:
             user = next((user for user in console.users() if user.name == KMS_USER), None)
-        place = self.use(Passwords).place(KMS_USER)
-        new = (yield from self.use(Passwords).provided(place, KMS_USER)) if place else new_password()
+        renewed = self._stored_password(cluster_id) if KmsUserInputs.of(step.inputs).renew else None
+        new = yield from self._next_password(cluster_id, renewed)
         check_kms_password(new.reveal())
         if user is None or user.coverage != FULL:
             yield from self._as_admin(
@@ -331,19 +374,33 @@ class KeyStores(Service):
             yield from self._as_admin(
                 step, lambda session, approval: session.change_password(KMS_USER, role, new, approval)
             )
+        if renewed:
+            yield from self.use(PasswordRotation).promote(renewed, new)
         passwords[cluster_id] = new
         return {}
+
+    def _next_password(self, cluster_id: str, renewed: PasswordStorage | None) -> Wait[Secret]:
+        """The password for kmsuser, saved first if the context stores it. Other clusters do not delay a repair."""
+        if renewed:
+            rotation = self.use(PasswordRotation)
+            cluster = self.account.cluster(cluster_id)
+            if self.use(PasswordSharing).needs_copy(cluster, KMS_USER, Role.CRYPTO_USER, renewed.word):
+                yield from rotation.keep(renewed, rotation.new_suffix())
+            return (yield from rotation.stage(renewed, keep_stale=False))
+        if place := self.use(Passwords).place(KMS_USER, cluster=cluster_id):
+            return (yield from self.use(Passwords).provided(place, KMS_USER, cluster_id))
+        return new_password()
 
     def _as_admin(self, step: Step, act: Act) -> Wait[None]:
         """Change kmsuser; approvers are shown this change, whichever step makes it."""
         yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
 
     def _password(self, passwords: NewPasswords, step: Step) -> Wait[Secret]:
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
         if PasswordInputs.of(step.inputs).typed:
-            password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER))
+            password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
             check_kms_password(password.reveal())
             return password
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
         if cluster_id not in passwords:
             yield "the password of the interrupted run was not stored; setting another one"
             yield from self._set_password(passwords, step, {})
