@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -51,7 +52,7 @@ def service_commands(integration: Integration, verb: str) -> Iterator[HostComman
         # After failed starts systemd refuses another one for a while. The reset fails for a unit that is not loaded.
         yield HostCommand("systemctl reset-failed", ("sh", "-c", 'systemctl reset-failed "$0"; :', integration.unit))
     words = ("systemctl", verb, integration.unit) if integration.systemd else ("service", integration.unit, verb)
-    yield HostCommand(" ".join(words), words)
+    yield HostCommand(shlex.join(words), words)
 
 
 def _load_key(integration: Integration, key: ServiceKey) -> HostCommand:

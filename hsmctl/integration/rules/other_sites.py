@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 from itertools import count
 
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import printable, shell_word
 from hsmctl.integration.rules.finding import bad, ok, unknown
 from hsmctl.integration.rules.host import main_file
 from hsmctl.integration.rules.integration import Integration, Product
@@ -81,7 +81,8 @@ class OtherSites:
         ):
             address = f"[{other.address}]" if ":" in other.address else other.address
             says = f"{other} opens port {port} only on {address}, and Apache refuses a second Listen for it"
-            yield bad("site", says, f"--listen {address}:{port}, or another port")
+            listen = shell_word(f"{address}:{port}")
+            yield bad("site", says, f"--listen {listen}, or another port")
 
     def warnings(self) -> Iterator[str]:
         """Which site has answered names that are new to the port."""
@@ -210,7 +211,8 @@ class OtherSites:
         used = [each for each in lines if each.ports != EVERY_PORT]
         free = next(port for port in count(8443) if port not in taken and not any(each.on(port) for each in used))
         again = f"run {self.one.command('apply')}" if self.installed else "repeat the command with"
-        return f"{again} --listen {address}{free}"
+        listen = shell_word(f"{address}{free}")
+        return f"{again} --listen {listen}"
 
     def _moving(self, other: Listener) -> str:
         """How the other site gets the keys, while the site of hsmctl stays out of its way."""

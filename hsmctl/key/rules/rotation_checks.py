@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from hsmctl.base.text_format import printable
@@ -46,7 +47,7 @@ def _quorum_lost(old: ReportedKey, name: str) -> Precondition:
     kind = "key" if is_secret else "private-key"
     options = f"--manage-{kind}-quorum-value {old.manage_quorum} --use-{kind}-quorum-value {old.use_quorum or 0}"
     if old.shared:
-        options += f" --share-crypto-users {' '.join(sorted(old.shared))}"
+        options += f" --share-crypto-users {shlex.join(sorted(old.shared))}"
     return Precondition(
         what=f"{name} has no quorum",
         problem=f"{name} has a quorum, which the new key would lack",
