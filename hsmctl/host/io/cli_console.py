@@ -20,6 +20,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.text_format import shell_word
 from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer
@@ -146,7 +147,8 @@ class CliConsole:
                 replica = Replica(name=self.host, cluster_id=self._cluster_id)
                 with self._gate(replica, login, self._clock.monotonic() + SECONDS):
                     why = "an HSM rejected the login; the password may differ between HSMs"
-                    raise PinRefused(f"user {login.user}", why, f"hsmctl user change-password {login.user}") from error
+                    fix = f"hsmctl user change-password {shell_word(login.user)}"
+                    raise PinRefused(f"user {login.user}", why, fix) from error
 
     def join(self, session: CliSession, login: Login, role: Role) -> None:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
