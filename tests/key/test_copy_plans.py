@@ -86,3 +86,53 @@ def test_a_sensitive_copy_is_not_changed() -> None:
     tokens = FixedTokens({"here": [WHOLE], "there": [WHOLE]})
     assert looked_for(tokens)
     assert tokens.held == {"here": [WHOLE], "there": [WHOLE]}
+
+
+def test_a_key_with_another_fingerprint_is_not_touched_although_it_cannot_answer() -> None:
+    stranger = replace(OPEN, material=aes("other").material)
+    tokens = FakeTokens({"here": [WHOLE], "there": [stranger]})
+    tokens.answers["there", "data"] = Proof(ProofKind.NONE, reason="it cannot answer")
+    with pytest.raises(Conflict, match="but another value"):
+        looked_for(tokens)
+    assert tokens.held["there"] == [stranger]
+
+
+@pytest.mark.parametrize("known_by", ["fingerprint", "proof"])
+def test_a_copy_of_another_length_is_deleted_if_one_thing_shows_that_it_is_ours(known_by: str) -> None:
+    padded = replace(WHOLE, bits=320, material=WHOLE.material if known_by == "fingerprint" else None)
+    tokens = FakeTokens({"here": [WHOLE], "there": [padded]})
+    if known_by == "fingerprint":
+        tokens.answers["there", "data"] = Proof(ProofKind.NONE, reason="it cannot answer")
+    with pytest.raises(Conflict, match="320 bits instead of 256"):
+        looked_for(tokens)
+    assert tokens.held["there"] == []
+
+
+@pytest.mark.parametrize(("here", "there"), [(None, 256), (256, None)])
+def test_a_length_that_one_token_does_not_report_is_not_compared(here: int | None, there: int | None) -> None:
+    assert looked_for(FakeTokens({"here": [replace(WHOLE, bits=here)], "there": [replace(WHOLE, bits=there)]}))
+
+
+@pytest.mark.parametrize(
+    ("here", "there"),
+    [
+        (Proof(ProofKind.NONE, reason="it cannot answer"), Proof(ProofKind.NONE, reason="it cannot answer")),
+        (Proof(ProofKind.DIGEST, b"same", "encrypt"), Proof(ProofKind.DIGEST, b"same", "sign")),
+    ],
+    ids=["no answers", "two mechanisms"],
+)
+def test_a_copy_is_proved_only_by_two_answers_of_one_kind(here: Proof, there: Proof) -> None:
+    tokens = FakeTokens({"here": [WHOLE], "there": [WHOLE]})
+    tokens.answers = {("here", "data"): here, ("there", "data"): there}
+    assert "not_proved" in (looked_for(tokens) or {})
+
+
+@pytest.mark.parametrize(
+    ("here", "why"),
+    [([replace(WHOLE, material=aes("other").material)], "was replaced"), ([WHOLE, WHOLE], "2 objects match")],
+)
+def test_an_original_that_is_not_the_planned_one_stops_the_copy(here: list[Key], why: str) -> None:
+    tokens = FakeTokens({"here": here, "there": [OPEN]})
+    with pytest.raises(Conflict, match=why):
+        looked_for(tokens)
+    assert tokens.held["there"] == [OPEN]

@@ -104,6 +104,61 @@ def test_no_hsm_is_guessed(seen: ClusterEvidence) -> None:
     assert found(seen).hsms == ()
 
 
+DELETED_ON_B = replace(ONE_FEWER, logs={"b": log((DELETE, 20))}, listed_at=EARLIER, users=(OPS, OTHER))
+
+
+@pytest.mark.parametrize(
+    ("seen", "certain"),
+    [
+        (replace(ONE_FEWER, listed_at=(NOW - 15 * MINUTE,)), True),
+        (replace(ONE_FEWER, listed_at=(NOW - 14 * MINUTE,)), False),
+        (replace(ONE_FEWER, listed_at=(NOW - 14 * MINUTE, *EARLIER)), True),
+        (replace(ONE_FEWER, listed_at=(NOW - 20 * MINUTE,)), False),
+        (replace(ONE_FEWER, listed_at=EARLIER, at=NOW + 4 * MINUTE), True),
+        (replace(ONE_FEWER, listed_at=EARLIER, at=NOW + 5 * MINUTE), False),
+        (DELETED_ON_B, True),
+        (replace(DELETED_ON_B, listed_at=()), False),
+        (replace(DELETED_ON_B, series=evidence([9, 8, 8]).series), False),
+        (replace(DELETED_ON_B, series=evidence([9, 8, 8]).series, users=(OPS,)), True),
+        (replace(DELETED_ON_B, keys=(key(1), key(2))), False),
+        (replace(DELETED_ON_B, logs={"a": log((DELETE, 20))}), False),
+    ],
+    ids=[
+        "listed 15 minutes ago",
+        "listed 14 minutes ago",
+        "one of two listings is old enough",
+        "listed before the counts settled",
+        "counts of 5 minutes ago",
+        "counts of 6 minutes ago",
+        "the deletion explains the counts",
+        "the deletion was not listed before",
+        "the deletion explains half of the counts",
+        "every key was seen",
+        "another key has no deletion",
+        "the deletion contradicts the counts",
+    ],
+)
+def test_an_hsm_is_certain_only_if_steady_counts_have_no_other_explanation(
+    seen: ClusterEvidence, certain: bool
+) -> None:
+    assert (found(seen).certainty is Certainty.CERTAIN) is certain
+
+
+@pytest.mark.parametrize(
+    ("counts", "missing", "hsms"), [([9, 9, 8], 2, ("c",)), ([9, 8, 9], 2, ()), ([9, 8, 9], 1, ("b",))]
+)
+def test_the_logs_name_an_hsm_only_if_the_counts_do_not_contradict_them(
+    counts: list[int], missing: int, hsms: tuple[str, ...]
+) -> None:
+    assert found(replace(evidence(counts, missing=missing), logs=LOGGED)).hsms == hsms
+
+
+def test_a_key_is_lost_only_if_every_hsm_that_lacks_it_is_known_to_have_had_it() -> None:
+    assert found(replace(evidence([9, 8, 9], before=8), logs={"b": log((INSERT, 300))})).cause == "lost"
+    assert found(replace(evidence([9, 8, 8]), logs={"b": []})).cause == "missing"
+    assert found(EQUAL).cause == "missing"
+
+
 def test_a_key_is_one_problem_with_its_cause_and_time() -> None:
     (lost,) = judge(replace(ONE_FEWER, logs={name: [] for name in "abc"})).findings
     assert (lost.cause, lost.since, lost.hsms) == ("lost", NOW - 20 * MINUTE, ("b",))

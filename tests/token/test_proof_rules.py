@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from hmac import digest
 
@@ -187,3 +188,22 @@ def test_other_results_are_not_changed() -> None:
     answered = key(proof=proof_of(b"x"))
     readings = [failed, Reading(Replica(name="a"), Ok(inventory(answered)))]
     assert verify_signatures(readings, NONCE, fits, certify) == tuple(readings)
+
+
+def test_a_key_without_any_use_is_not_said_to_wrap() -> None:
+    assert refused_because(key(uses="token")) == set()
+
+
+def test_a_signature_without_a_curve_is_not_tried() -> None:
+    ((signer, _),) = settled([replace(signed(b"P"), curve=None), public(b"P")])
+    assert signer.proof.kind is ProofKind.NONE
+
+
+def test_a_key_without_a_proof_stays_beside_one_that_is_verified() -> None:
+    ((signer, _, unused),) = settled([signed(b"P"), public(b"P", "other", b"\x02"), key("unused", key_id=b"\x03")])
+    assert (signer.proof, unused.proof) == (proof_of(b"P"), None)
+
+
+def test_no_other_public_key_is_guessed_for_a_key_that_has_one_of_its_name() -> None:
+    (signer, _), _ = settled([signed(b"P"), public(b"P", "other", b"\x02")], [public(b"Q")])
+    assert signer.proof.kind is ProofKind.NONE

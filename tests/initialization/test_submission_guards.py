@@ -1,0 +1,34 @@
+"""Each condition of InitializeCluster, which cannot be undone, alone."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.world import CLUSTER, three_hsms
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.errors import Conflict
+from hsmctl.cluster.rules.initialization import check_may_submit
+from hsmctl.state.rules.initialization import Initialization
+
+UNINITIALIZED = replace(three_hsms(), state=ClusterState.UNINITIALIZED)
+SIGNED = Initialization(
+    cluster_id=CLUSTER, csr_sha256="csr", verified_sha256="csr", signed_csr_sha256="csr", signed_sha256="certificate"
+)
+
+
+@pytest.mark.parametrize("state", [ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED, ClusterState.ACTIVE])
+def test_a_cluster_is_initialized_once(state):
+    with pytest.raises(Conflict, match="already initialized"):
+        check_may_submit(replace(UNINITIALIZED, state=state), SIGNED, "csr")
+
+
+@pytest.mark.parametrize(
+    "gap",
+    [{"signed_sha256": ""}, {"signed_csr_sha256": "other"}, {"verified_sha256": ""}, {"verified_sha256": "other"}],
+)
+def test_the_current_csr_must_be_both_verified_and_signed(gap):
+    check_may_submit(UNINITIALIZED, SIGNED, "csr")
+    with pytest.raises(Conflict):
+        check_may_submit(UNINITIALIZED, replace(SIGNED, **gap), "csr")
