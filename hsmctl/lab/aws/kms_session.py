@@ -8,7 +8,6 @@ from pathlib import Path
 
 from hsmctl.host.rules.user import KMS_USER, Role
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
-from hsmctl.lab.aws.kms_state import ConnectionFailed
 from hsmctl.lab.client.answer import CommandError, SetupError
 from hsmctl.lab.client.configuration_file import ClusterEntry
 from hsmctl.lab.client.connection import HsmConnection
@@ -21,6 +20,10 @@ from hsmctl.lab.hsm.object_file import CKO_SECRET_KEY
 
 _PORT = 2223
 _USES = {"secret-key": {"encrypt": "true", "decrypt": "true", "wrap": "false", "unwrap": "false"}}
+
+
+class ConnectionFailed(Exception):
+    """KMS cannot work in the cluster; the text is the ConnectionErrorCode."""
 
 
 class ClusterSession:

@@ -10,23 +10,17 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.aws.json_model import Members
+from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.lab.folder import write_private
-
-if TYPE_CHECKING:
-    from hsmctl.lab.aws.kms_session import ClusterSession
 
 Entry = dict[str, Any]
 """A key store as in DescribeCustomKeyStores, or a key as in DescribeKey."""
 DAY = 86_400
-
-
-class ConnectionFailed(Exception):
-    """KMS cannot work in the cluster; the text is the ConnectionErrorCode."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, TypeVar
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.aws.json_model import Members
-from hsmctl.lab.aws.kms_state import ConnectionFailed, Entry, KmsState, api_members
+from hsmctl.lab.aws.kms_session import ConnectionFailed
+from hsmctl.lab.aws.kms_state import Entry, KmsState, api_members
 from hsmctl.lab.aws.protocol import AwsError
 
 if TYPE_CHECKING:

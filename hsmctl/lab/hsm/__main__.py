@@ -19,6 +19,7 @@ from types import FrameType
 from typing import Any, BinaryIO
 
 from hsmctl.lab.folder import NodeFolder
+from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.listener import Listener
 from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.policy import policies_from
@@ -67,7 +68,8 @@ def main() -> None:
 
 def _serve(node: Node, pipe: Pipe) -> None:
     """Run the supervisor's commands until `quit` or the end of the input."""
-    listener = Listener(node)
+    hsm = Administration(node)
+    listener = Listener(hsm)
     listener.start()
     pipe.send_event({"event": "ready"})
     for command in pipe.commands():
@@ -79,11 +81,14 @@ def _serve(node: Node, pipe: Pipe) -> None:
             case "quit":
                 return
             case name:
-                pipe.send_event({"answer": command["id"], **_run_command(node, listener, name, command)})
+                pipe.send_event({"answer": command["id"], **_run_command(hsm, listener, name, command)})
 
 
-def _run_command(node: Node, listener: Listener, name: str, command: Mapping[str, Any]) -> Mapping[str, object]:
+def _run_command(
+    hsm: Administration, listener: Listener, name: str, command: Mapping[str, Any]
+) -> Mapping[str, object]:
     """Run one command; returns its result or error."""
+    node = hsm.node
     try:
         match name:
             case "ping":
@@ -97,9 +102,9 @@ def _run_command(node: Node, listener: Listener, name: str, command: Mapping[str
                 user = command["user"]
                 node.users.put(command["name"], user_from(user) if user else None, command["place"])
             case "policies":
-                node.administration.set_policies(policies_from(command["policies"]))
+                hsm.set_policies(policies_from(command["policies"]))
             case "expire":
-                node.administration.quorum.delete(None)
+                hsm.quorum.delete(None)
             case "face_clients":
                 listener.apply_network_faults()
             case "counts":

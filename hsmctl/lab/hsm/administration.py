@@ -9,18 +9,14 @@ import itertools
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm.limits import check_user_fits
-from hsmctl.lab.hsm.module_lock import RestartLock
+from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.policy import Policies, ProtectedService
 from hsmctl.lab.hsm.quorum import Quorum, check_challenge
 from hsmctl.lab.hsm.user import User, UserRole, Verdict
-
-if TYPE_CHECKING:
-    from hsmctl.lab.hsm.connection import ClientConnection
-    from hsmctl.lab.hsm.node import Node
 
 _BUSY_SECONDS = 10.0
 LOGIN_FAILED = "Login failed: the username, the role or the password is not right"
@@ -48,28 +44,28 @@ class Administration:
         self.users = node.users
         self.policies = Policies.read(node.folder.policies)
         self.quorum = Quorum(lambda: self.policies, clock)
-        self.restart_lock = RestartLock()
         self.on_policy_change: Callable[[], None] = lambda: None
         """Called after a policy change that affects TLS connections."""
-        self._connections: set[ClientConnection] = set()
+        self._connections: dict[ClientLogin, Callable[[], None]] = {}
+        """The open connections, each with the function that opens its session again."""
         self._numbers = itertools.count(1)
 
     def new_client(self, *, mutual: bool) -> ClientLogin:
         """The login state of a new connection."""
         return ClientLogin(number=next(self._numbers), mutual=mutual)
 
-    def add_connection(self, connection: ClientConnection) -> None:
-        """Register an open connection."""
-        self._connections.add(connection)
+    def add_connection(self, client: ClientLogin, reopen: Callable[[], None]) -> None:
+        """Register an open connection; `reopen` is called after each restart of the module."""
+        self._connections[client] = reopen
 
-    def remove_connection(self, connection: ClientConnection) -> None:
+    def remove_connection(self, client: ClientLogin) -> None:
         """Remove a closed connection and its quorum tokens."""
-        self._connections.discard(connection)
-        self.quorum.forget(connection.client.number)
+        self._connections.pop(client, None)
+        self.quorum.forget(client.number)
 
     def is_logged_in(self, user: str) -> bool:
         """Whether a connection is logged in as this user."""
-        return any(each.client.user == user for each in tuple(self._connections))
+        return any(client.user == user for client in tuple(self._connections))
 
     def authenticate_client(self, client: ClientLogin, name: str, password: str, tokens: object = None) -> User:
         """Authenticate a user, with the second factor if one is registered."""
@@ -84,6 +80,18 @@ class Administration:
         if user.mfa:
             check_challenge(user.public_key, client.challenges.pop(user.name, None), tokens)
         return user
+
+    def log_in_crypto_user(self, client: ClientLogin, name: str, password: str, tokens: object) -> tuple[int, str]:
+        """Log a crypto user in; returns the slot and internal PIN of its token.
+
+        `tokens` are the signatures for the second factor.
+        """
+        user = self.authenticate_client(client, name, password, tokens)
+        if user.role is not UserRole.CRYPTO_USER:
+            raise Refused(Verdict.INCORRECT, LOGIN_FAILED)
+        client.user = user.name
+        client.role = user.role
+        return self.node.open_token(user.name)
 
     def approve(self, client: ClientLogin, service: ProtectedService, args: Mapping[str, Any]) -> None:
         """Check that an operation has the approvals its service requires, and use up the quorum token.
@@ -148,8 +156,8 @@ class Administration:
         if user in self.node.record.tokens:
             return
         try:
-            with self.restart_lock.exclusive(_BUSY_SECONDS):
-                self.node.add_token(user, tuple(self._connections))
+            with self.node.restart_lock.exclusive(_BUSY_SECONDS):
+                self.node.add_token(user, tuple(self._connections.values()))
         except TimeoutError as error:
             raise Refused("", "Received error response code from Server. Response Code: 187") from error
         self.node.send_event({"event": "token", "user": user})

@@ -57,7 +57,7 @@ class ClientConnection(Conversation):
                 yield from self._answer_listing(request.get("id"), args)
                 return
         self.hsm.node.library.begin_request()
-        with self.hsm.restart_lock.shared():
+        with self.hsm.node.restart_lock.shared():
             yield from super().answer(request)
 
     def reopen(self) -> None:
@@ -67,7 +67,7 @@ class ClientConnection(Conversation):
 
     def close(self) -> None:
         """Close the connection and everything that it has open."""
-        self.hsm.remove_connection(self)
+        self.hsm.remove_connection(self.client)
         super().close()
 
     def _answer_cli(self, number: object, op: str, args: Mapping[str, Any]) -> dict[str, object]:
@@ -98,6 +98,6 @@ class ClientConnection(Conversation):
         self.client.user, self.client.role = "", None
         session, self._session = self._session, None
         if session:
-            with self.hsm.restart_lock.shared(), self.lock, suppress(Refused):
+            with self.hsm.node.restart_lock.shared(), self.lock, suppress(Refused):
                 self.module.close(session)
         return {}

@@ -22,8 +22,8 @@ from hsmctl.agent.conversation import serve
 from hsmctl.agent.frame import Malformed
 from hsmctl.agent.inventory import Module, ModuleSession, Refused, TokenOperation
 from hsmctl.agent.proof import LISTINGS
+from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.connection import ClientConnection
-from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.policy import Enforcement
 from hsmctl.lab.network.packet_filter import block_clients, lab_address, unblock_clients
 
@@ -37,9 +37,10 @@ _RESET = struct.pack("ii", 1, 0)
 class Listener:
     """Accepts connections to one HSM for as long as its process lives."""
 
-    def __init__(self, node: Node, block: Callable[[socket.socket], bool] = block_clients) -> None:
+    def __init__(self, hsm: Administration, block: Callable[[socket.socket], bool] = block_clients) -> None:
         """Serve an HSM; `block` blocks clients from a socket, or returns False if that is not possible."""
-        self._node = node
+        self._hsm = hsm
+        self._node = hsm.node
         self._block = block
         self._resets = False
         """Whether clients are blocked by a reset, because the kernel cannot drop their packets."""
@@ -51,7 +52,7 @@ class Listener:
         """The number of open connections."""
         self.apply_network_faults()
         self.certify()
-        node.administration.on_policy_change = self.certify
+        hsm.on_policy_change = self.certify
 
     def apply_network_faults(self) -> None:
         """Apply the network faults in the folder: a false outer certificate, or blocked clients."""
@@ -72,7 +73,8 @@ class Listener:
         enforcement, connections without a client certificate are closed (cloudhsm_cli-cluster-mtls-set-enforcement),
         except those of the lab itself.
         """
-        folder, policies = self._node.folder, self._node.administration.policies
+        folder = self._node.folder
+        policies = self._hsm.policies
         shown = next((path for path in (folder.false_certificate, folder.certificate) if path.exists()), None)
         self._inner = self._near = _context(shown) if shown else self._outer
         enforced = policies.enforcement is Enforcement.CLUSTER
@@ -133,7 +135,7 @@ class Listener:
         if not (mutual or near):
             self._plain.add(layers)
         try:
-            visit = _ConnectionHandler(self._node, layers.write, mutual=mutual)
+            visit = _ConnectionHandler(self._hsm, layers.write, mutual=mutual)
             serve(layers.read_exactly, visit.write, visit.conversation)
         finally:
             self._plain.discard(layers)
@@ -142,10 +144,12 @@ class Listener:
 class _ConnectionHandler:
     """One connection: its login state, and the last change that it reported."""
 
-    def __init__(self, node: Node, write: Callable[[bytes], None], *, mutual: bool) -> None:
+    def __init__(self, hsm: Administration, write: Callable[[bytes], None], *, mutual: bool) -> None:
+        node = hsm.node
+        self._hsm = hsm
         self._node = node
         self._write = write
-        self._client = node.administration.new_client(mutual=mutual)
+        self._client = hsm.new_client(mutual=mutual)
         self._reported = 0
         self.conversation = ClientConnection(
             node.module,
@@ -160,10 +164,10 @@ class _ConnectionHandler:
             total=node.total,
             lock=node.lock,
             hsm_id=node.record.place.hsm_id,
-            hsm=node.administration,
+            hsm=hsm,
             client=self._client,
         )
-        node.administration.add_connection(self.conversation)
+        hsm.add_connection(self._client, self.conversation.reopen)
 
     def write(self, data: bytes) -> None:
         """Send an answer after the other HSMs have the changes of the request."""
@@ -172,7 +176,7 @@ class _ConnectionHandler:
         self._write(data)
 
     def _authenticate(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
-        return self._node.authenticate(self._client, user, password, token.get("tokens"))
+        return self._hsm.log_in_crypto_user(self._client, user, password, token.get("tokens"))
 
     def _check(self, arguments: Mapping[str, Any]) -> None:
         """Check that CloudHSM has room for the key."""

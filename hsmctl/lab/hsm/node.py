@@ -9,27 +9,23 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from hsmctl.agent.inventory import Module, ModuleSession, Refused
 from hsmctl.lab.folder import NodeFolder, copy_administration
 from hsmctl.lab.folder_owner import lock_file
-from hsmctl.lab.hsm.administration import LOGIN_FAILED, Administration, ClientLogin
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
 from hsmctl.lab.hsm.key_listing import KeyListing
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.library import Library
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
-from hsmctl.lab.hsm.module_lock import ModuleLock
+from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import module_path, object_files, remove_object
 from hsmctl.lab.hsm.token_copy import copy_tokens
-from hsmctl.lab.hsm.user import HsmUsers, UserRole, Verdict
+from hsmctl.lab.hsm.user import HsmUsers
 from hsmctl.token.rules.hsm_limits import limits
-
-if TYPE_CHECKING:
-    from hsmctl.lab.hsm.connection import ClientConnection
 
 REPLICATION_SECONDS = 2.0
 """How long an answer waits until its changes are replicated to the other HSMs."""
@@ -54,6 +50,8 @@ class Node:
         self.users = HsmUsers(folder.users)
         self.lock = ModuleLock(folder.tokens)
         """Held during every call into the module."""
+        self.restart_lock = RestartLock()
+        """Shared by requests, and exclusive while the module is restarted."""
         self.module = Module(str(module_path()))
         self.keyring = Keyring(folder.tokens, lambda: self.record)
         """Its keys, read from their files; use it only with the lock held."""
@@ -67,7 +65,6 @@ class Node:
         self._replication = threading.Condition()
         self._replicated = 0
         self.listing = KeyListing(folder.tokens, self.keyring)
-        self.administration = Administration(self)
 
     def start(self) -> None:
         """Lock the folder, repair it and open the module.
@@ -91,29 +88,23 @@ class Node:
         self.lock.close()
         self.module.finalize()
 
-    def authenticate(self, client: ClientLogin, user: str, password: str, tokens: object) -> tuple[int, str]:
-        """Authenticate a crypto user; returns the slot and internal PIN of its token.
-
-        `tokens` are the signatures for the second factor.
-        """
-        known = self.administration.authenticate_client(client, user, password, tokens)
-        if known.role is not UserRole.CRYPTO_USER:
-            raise Refused(Verdict.INCORRECT, LOGIN_FAILED)
-        client.user, client.role = known.name, known.role
-        access = self.record.tokens[known.name]
+    def open_token(self, user: str) -> tuple[int, str]:
+        """The slot and internal PIN of a crypto user's token, which stays logged in from now on."""
+        access = self.record.tokens[user]
         with self.lock:
-            if known.name not in self._sessions:
-                self._log_in(known.name)
+            if user not in self._sessions:
+                self._log_in(user)
         return access.slot, access.pin
 
     def count_objects(self, user: str) -> int:
         """The number of objects in a user's token."""
         return sum(1 for _ in object_files(self.folder.tokens / user)) if user in self.record.tokens else 0
 
-    def add_token(self, user: str, connections: Iterable[ClientConnection]) -> None:
+    def add_token(self, user: str, reopeners: Iterable[Callable[[], None]]) -> None:
         """Create an empty token for a user; no connection may be in the middle of a request.
 
-        SoftHSM finds new tokens only at its start, so the module is restarted and all sessions are opened again.
+        SoftHSM finds new tokens only at its start, so the module is restarted and all sessions are opened again:
+        those of the connections by `reopeners`.
         """
         from concurrent.futures import ThreadPoolExecutor
 
@@ -127,8 +118,8 @@ class Node:
             kept, self._sessions = tuple(self._sessions), {}
             for name in kept:
                 self._log_in(name)
-            for connection in connections:
-                connection.reopen()
+            for reopen in reopeners:
+                reopen()
 
     def total(self) -> int:
         """The number of objects of all crypto users, counting shared ones once; counted as files, without logins."""
@@ -148,7 +139,7 @@ class Node:
         kind = "aes" if wanted.get("value") else wanted["kind"]
         wanted = {"kind": kind, **{name: wanted[name] for name in ("size", "label", "id", "extractable")}}
         check_size(wanted)
-        with self.administration.restart_lock.shared(), self.lock:
+        with self.restart_lock.shared(), self.lock:
             self.key_limits.check(wanted)
             call, names = self.begin(user), tuple[str, ...]()
             try:

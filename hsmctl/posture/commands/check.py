@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
-from datetime import datetime
+from dataclasses import replace
 
 import click
 
@@ -19,6 +18,8 @@ from hsmctl.cli.table import wrapped
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.posture.commands.check_document import PostureObservationRow, PostureRuleRow, PostureShown
+from hsmctl.posture.commands.ocsf import ocsf
 from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult
 from hsmctl.posture.rules.observation import Observation, PostureOutcome
@@ -38,62 +39,6 @@ _LEVELS: Mapping[str, Level] = {
 }
 _NAMED = 10
 """Maximum number of observations listed for one rule; `-o wide` lists all."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PostureObservationRow:
-    """One observation about a rule."""
-
-    outcome: str
-    """broken, unknown, waived, kept or not-applicable."""
-    says: str
-    about: str | None
-    """The HSM, user, role, backup or trail it is about; null for the cluster or account itself."""
-    grade: str | None
-    """How it is known; null if it is unknown."""
-    at: datetime | None
-    """Time of the data, if it is not current."""
-    fix: str | None
-    """The next command."""
-    waiver: str | None
-    """Why it is accepted, and until when."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PostureRuleRow:
-    """The result of one rule for a cluster or the account."""
-
-    rule: str
-    group: str
-    severity: str
-    """critical, high, medium or low."""
-    says: str
-    """The requirement."""
-    scope: str
-    """The cluster's or the account's id."""
-    outcome: str
-    """The outcome that needs attention first."""
-    why: str
-    """The consequence if it is broken."""
-    basis: str
-    """The source of the requirement."""
-    observations: tuple[PostureObservationRow, ...]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PostureShown:
-    """The results of all rules, worst first."""
-
-    says: str
-    exit: int
-    account: str
-    region: str
-    at: datetime
-    clusters: Mapping[str, str]
-    """Names by id."""
-    counts: Mapping[str, int]
-    """Rules by outcome."""
-    rules: tuple[PostureRuleRow, ...]
 
 
 def document(report: PostureReport) -> PostureShown:
@@ -291,14 +236,8 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
     """
     report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)
-    view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: _ocsf})
+    view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: ocsf})
     return session.show(view, shown, region=shown.region, code=shown.exit)
-
-
-def _ocsf(shown: PostureShown) -> str:
-    from hsmctl.posture.commands.ocsf import ocsf
-
-    return ocsf(shown)
 
 
 def _csv(shown: PostureShown) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 from hsmctl import __version__
 from hsmctl.base.findings import Severity
-from hsmctl.posture.commands.check import PostureRuleRow, PostureShown
+from hsmctl.posture.commands.check_document import PostureRuleRow, PostureShown
 from hsmctl.posture.rules.observation import PostureOutcome
 
 _SCHEMA = "1.5.0"

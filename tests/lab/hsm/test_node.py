@@ -24,6 +24,7 @@ from hsmctl.lab.client.configuration_file import ClusterEntry
 from hsmctl.lab.client.connection import HsmConnection, Refusal
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm import provision
+from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.listener import Listener
 from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.object_file import CKA_CLASS, parse
@@ -100,7 +101,7 @@ def test_clients_are_reset_where_the_kernel_refuses_a_filter(tmp_path: Path) -> 
     folder.path.mkdir(parents=True)
     provision.build_empty(folder, NodeRecord(place=place, token_key=secrets.token_hex(32)))
     folder.closed.touch()
-    Listener(Node(folder, lambda _: None), block=lambda _: False).start()
+    Listener(Administration(Node(folder, lambda _: None)), block=lambda _: False).start()
     near = f"127.{address.split('.')[1]}.0.1"
     with pytest.raises(ConnectionResetError), socket.create_connection((address, 2223), 5) as client:
         client.recv(1)

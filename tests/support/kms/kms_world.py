@@ -29,7 +29,8 @@ from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.lab.aws.kms import EmulatedKms
-from hsmctl.lab.aws.kms_state import ConnectionFailed, KmsSurroundings
+from hsmctl.lab.aws.kms_session import ConnectionFailed
+from hsmctl.lab.aws.kms_state import KmsSurroundings
 from hsmctl.lab.aws.protocol import AwsError, Call, error_answer
 
 KNOWN_PASSWORD = "Known2TheOperator"

@@ -27,6 +27,7 @@ from hsmctl.lab.hsm import user_requests
 from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.connection import OPERATIONS
 from hsmctl.lab.hsm.limits import KeyLimits
+from hsmctl.lab.hsm.module_lock import RestartLock
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
@@ -46,6 +47,7 @@ class FakeNode:
             place=HsmPlace(cluster_id="cluster-a", hsm_id=path.name, zone="us-east-1a", address=address), token_key="00"
         )
         self.key_limits = KeyLimits(self.folder.tokens, limits("hsm2m.medium"))
+        self.restart_lock = RestartLock()
         self.events: list[Mapping[str, object]] = []
         self.owned: dict[str, int] = {}
         self.send_event: Callable[[Mapping[str, object]], None] = self.events.append
