@@ -1,4 +1,4 @@
-"""The objects in a lab's bucket."""
+"""A lab's AWS, and the objects in its bucket."""
 
 import re
 import shlex
@@ -10,14 +10,20 @@ NAME = "hsmctl-lab"
 URL = f"s3://{NAME}/team"
 
 
+def lab_client(exports: str, service: str):
+    """A client of the AWS of the lab whose `hsmctl lab env` printed these lines."""
+    variables = {name: shlex.split(value)[0] for name, value in re.findall(r"^export (\w+)=(.+)", exports, re.M)}
+    session = boto3.Session(
+        variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"], region_name=variables["AWS_REGION"]
+    )
+    return session.client(service, endpoint_url=variables["AWS_ENDPOINT_URL"])
+
+
 class LabBucket:
     """The bucket of the lab whose `hsmctl lab env` printed these lines."""
 
     def __init__(self, exports: str) -> None:
-        found = {name: shlex.split(value)[0] for name, value in re.findall(r"^export (\w+)=(.+)", exports, re.M)}
-        self._client = boto3.Session(
-            found["AWS_ACCESS_KEY_ID"], found["AWS_SECRET_ACCESS_KEY"], region_name=found["AWS_REGION"]
-        ).client("s3", endpoint_url=found["AWS_ENDPOINT_URL"])
+        self._client = lab_client(exports, "s3")
 
     def objects(self) -> dict[str, bytes]:
         """The content of each key."""

@@ -32,11 +32,11 @@ from typing import Any
 HERE = Path(__file__).parent
 DATA = HERE.parent / "data" / "recorded"
 FILES = DATA / "files"
-RELEASES = ("7a2d0b9", "5f2128f")
+RELEASES = ("7a2d0b9", "5f2128f", "3b44661d")
 """The commits whose answers are recorded, oldest first."""
 RECORDS = {
     name: [DATA / release / name for release in RELEASES if (DATA / release / name).exists()]
-    for name in ("commands.txt", "services.txt")
+    for name in ("commands.txt", "services.txt", "cluster_up.txt")
 }
 """The records of one name begin with the same command lines, so one run is compared with all of them."""
 VARIES = "<varies>"

@@ -10,7 +10,11 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     member/       the state folder of a team's machine
     bucket/       that team's objects, as the lab's S3 has them, with an interrupted operation and its lock
     integration/  the record on the host, and what `integration show` said about it
+    problems/     the state folder of a machine that has found a missing key and a missing user
+    changing/     for a file, a secret and a parameter: the state folder of an interrupted change of the password in it
+    passwords/    that file, and the pending password beside it; the lab's AWS has the other two
     lab.tar.gz    the lab, which is down
+    up/           the state folder of an interrupted `cluster up`, and its own lab with the passwords that it saved
     config.toml   a configuration with every key
 """
 
@@ -41,6 +45,17 @@ ENVIRONMENT = {
     "AWS_ENDPOINT_URL": "http://127.0.0.1:9",
 }
 MEMBER = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "member"), "HSMCTL_SHARED_STATE": lab_bucket.URL}
+UP = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "up" / "state"), "HSMCTL_LAB_HOME": str(HOME / "up" / "lab")}
+UP_COMMAND = (
+    "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
+    " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
+)
+PASSWORDS = {
+    "ann": (f"file:{HOME}/passwords/ann", "before-done", "change-password"),
+    "bob": ("secretsmanager:hsm/bob", "done", "change-password"),
+    "eve": ("ssm:/hsm/eve", "after", "ssm.PutParameter"),
+}
+"""Where each user's password is kept, and the moment at which its change is killed."""
 CONFIG = Path(__file__).parents[1] / "data" / "state" / "config.toml"
 
 
@@ -53,9 +68,11 @@ def main() -> None:
         shutil.copy(CONFIG, HOME)
         use(program)
         run(program, "lab", "down")
+        begin_cluster_up(program)
         keep(target, str(Path(python).resolve().parents[0]), str(Path(python).parents[1]))
     finally:
         run(program, "lab", "reset", "--yes", codes=range(256))
+        run(program, "lab", "reset", "--yes", codes=range(256), env=UP)
         shutil.rmtree(HOME)
 
 
@@ -65,6 +82,9 @@ def use(program: list[str]) -> None:
     cluster = run(program, "cluster", "list", "-o", "name").strip()
     run(program, "sync", "check", "--via", "lab-node", codes=range(7))
     integrate(program)
+    name_password("admin", f"file:{HOME}/lab/secrets/admin")
+    find_problems(program)
+    begin_password_changes(program)
     subprocess.run(["openssl", "genrsa", "-out", HOME / "signer.pem", "2048"], check=True)
     run(program, "recovery", "manifest", "--sign", str(HOME / "signer.pem"))
     run(program, "posture", "snapshot", "--baseline")
@@ -95,6 +115,48 @@ def integrate(program: list[str]) -> None:
     (HOME / "integration").mkdir()
     shutil.copy("/etc/hsmctl/integrations/web/integration.json", HOME / "integration")
     (HOME / "integration" / "shown.json").write_text(run(program, "integration", "show", "web", "-o", "json"))
+
+
+def name_password(user: str, place: str) -> None:
+    """Say in the lab's context where a password is kept. The lab forgets that when it starts again."""
+    context = HOME / "lab" / "context.toml"
+    kind, _, name = place.partition(":")
+    setting = f'passwords.{user} = {{ {kind} = "{name}" }}'
+    context.write_text(context.read_text().replace("[context.lab]\n", f"[context.lab]\n{setting}\n"))
+
+
+def find_problems(program: list[str]) -> None:
+    """Leave known problems in the history of another machine, and none in the lab."""
+    machine = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "problems")}
+    hsm = run(program, "hsm", "list", "-o", "name").split()[-1]
+    run(program, "lab", "fault", "inject", "key-missing", "--hsm", hsm, "--key", "db-kek-000")
+    run(program, "user", "create", "sam", "--role", "crypto-user", "--sink", "ssm:/hsm/sam", env=machine)
+    run(program, "lab", "fault", "inject", "user-missing", "--hsm", hsm, "--user", "sam")
+    run(program, "sync", "check", "--via", "login", codes=(1,), env=machine)
+    run(program, "lab", "fault", "clear", "--all")
+
+
+def begin_password_changes(program: list[str]) -> None:
+    """Leave a stored and a pending password in each kind of place; each change has a state folder of its own."""
+    (HOME / "passwords").mkdir(mode=0o700)
+    for user, (place, *moment) in PASSWORDS.items():
+        machine = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "changing" / user)}
+        run(program, "user", "create", user, "--role", "crypto-user", "--sink", place, env=machine)
+        name_password(user, place)
+        kill(program, moment, ["user", "change-password", user], machine)
+
+
+def begin_cluster_up(program: list[str]) -> None:
+    """Leave a `cluster up` that has saved its passwords and created the cluster."""
+    run(program, "lab", "up", "--empty", env=UP)
+    kill(program, ["done", "create-cluster"], UP_COMMAND.split(), UP)
+    run(program, "lab", "down", env=UP)
+
+
+def kill(program: list[str], moment: list[str], words: list[str], env: Mapping[str, str]) -> None:
+    """Run a command until a moment that killed.py knows."""
+    python = str(Path(program[0]).with_name("python"))
+    run([python, str(Path(__file__).with_name("killed.py")), *moment], *words, codes=(-signal.SIGKILL,), env=env)
 
 
 def work_in_a_team(program: list[str], cluster: str) -> None:
@@ -146,7 +208,7 @@ def interrupt(command: list[str], env: Mapping[str, str], journal: Callable[[], 
 
 
 def keep(target: Path, *ours: str) -> None:
-    """Copy what was written, with neutral paths of the program; the lab as an archive, which keeps modes."""
+    """Copy what was written, with neutral paths of the program; each lab as an archive, which keeps modes."""
     left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem")
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(HOME, target, ignore=left)
@@ -155,8 +217,9 @@ def keep(target: Path, *ours: str) -> None:
         for name in ours:
             content = content.replace(name.encode(), b"/opt/hsmctl")
         path.write_bytes(content)
-    shutil.make_archive(str(target / "lab"), "gztar", target, "lab")
-    shutil.rmtree(target / "lab")
+    for folder in (target, target / "up"):
+        shutil.make_archive(str(folder / "lab"), "gztar", folder, "lab")
+        shutil.rmtree(folder / "lab")
 
 
 if __name__ == "__main__":

@@ -6,6 +6,8 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -18,21 +20,40 @@ from support.integration.service_world import HostFile, MemoryServiceHost
 from support.world import World
 
 from hsmctl.integration.io.shell_host import ServiceHosts
+from hsmctl.state.io.history_file import SqliteHistory
+from hsmctl.sync.rules.known_problems import stored_finding
+from hsmctl.sync.rules.stored_findings import to_details
 
 STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
 """Newest first, so that tests of only the newer ones share their copies."""
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
 since_5f2128f = pytest.mark.parametrize("stored", STORED[:-1], indirect=True, ids=lambda path: path.name)
+since_3b44661d = pytest.mark.parametrize("stored", STORED[:-2], indirect=True, ids=lambda path: path.name)
+RECORDED_IN = "/srv/hsmctl"
+"""The folder in which record_state.py works."""
+UP_COMMAND = (
+    "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
+    " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
+)
 
 
 @pytest.fixture(scope="module", params=STORED, ids=lambda path: path.name)
 def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Player]:
     """A player in a private copy of the folder."""
     folder = tmp_path_factory.mktemp("stored") / request.param.name
-    shutil.copytree(request.param, folder)
+    with copy_of(request.param, folder, RECORDED_IN) as player:
+        yield player
+
+
+@contextmanager
+def copy_of(recorded: Path, folder: Path, recorded_in: str) -> Iterator[Player]:
+    """A player in a copy of a recorded folder, whose lab's client finds its CA file at the new place."""
+    shutil.copytree(recorded, folder)
     for path in (folder, *folder.rglob("*")):
         path.chmod(0o700 if path.is_dir() else 0o600)  # a checkout has other modes
     subprocess.run(["tar", "-xzf", "lab.tar.gz", "--no-same-owner"], cwd=folder, check=True)
+    for configuration in (folder / "lab" / "client").rglob("*.cfg"):
+        configuration.write_text(configuration.read_text().replace(recorded_in, str(folder)))
     with play.player(folder, files=None) as player:
         yield player
 
@@ -44,12 +65,52 @@ def answer(player: Player, words: str, code: int = 0, variables: str = "") -> An
     return json.loads(ran["out"])["data"]
 
 
-def start_lab(player: Player) -> None:
+def start_lab(player: Player, options: str = "") -> None:
     """Start the stored lab; the lab of another test can have its network for some minutes."""
     until = time.monotonic() + 600
-    while "is in use" in (ran := player.run(Entry("hsmctl lab up"))[1])["err"] and time.monotonic() < until:
+    while "is in use" in (ran := player.run(Entry(f"hsmctl lab up {options}"))[1])["err"] and time.monotonic() < until:
         time.sleep(5)
     assert ran["code"] == 0, ran["err"]
+
+
+def move_journal(state: Path, folder: Path) -> None:
+    """Make the absolute paths in a journal's plans name the files of the copy, and link its records again."""
+    journal = state / "journal.jsonl"
+    lines = []
+    for line in journal.read_text().splitlines():
+        record = json.loads(line.replace(RECORDED_IN, str(folder)))
+        if lines:
+            record["previous"] = sha256(lines[-1]).hexdigest()
+        lines.append(json.dumps(record, separators=(",", ":")).encode() + b"\n")
+    journal.write_bytes(b"".join(lines))
+
+
+@contextmanager
+def lab_settings(player: Player, **settings: str) -> Iterator[None]:
+    """Set keys of the lab's context for a while; the values are TOML."""
+    context = player.folder / "lab" / "context.toml"
+    original = context.read_text()
+    others = [line for line in original.splitlines(keepends=True) if line.partition(" = ")[0] not in settings]
+    added = "".join(f"{key} = {value}\n" for key, value in settings.items())
+    context.write_text("".join(others).replace("[context.lab]\n", f"[context.lab]\n{added}"))
+    try:
+        yield
+    finally:
+        context.write_text(original)
+
+
+def password_in(player: Player, kind: str, name: str, *, pending: bool = False) -> str:
+    """A stored password, read without hsmctl from where 3b44661d keeps it."""
+    suffix = ".pending" if pending else ""
+    if kind == "file":
+        return (player.folder / "lab" / f"{name}{suffix}").read_text().strip()
+    client = lab_bucket.lab_client(player.run(Entry("hsmctl lab env"))[1]["out"], kind)
+    if kind == "ssm":
+        value = client.get_parameter(Name=name + suffix, WithDecryption=True)["Parameter"]["Value"]
+    else:
+        stage = "AWSPENDING" if pending else "AWSCURRENT"
+        value = client.get_secret_value(SecretId=name, VersionStage=stage)["SecretString"]
+    return json.loads(value)["password"]
 
 
 def test_the_configuration_is_valid_with_every_key(stored: Player) -> None:
@@ -119,6 +180,69 @@ def test_a_team_goes_on_with_its_bucket(stored: Player) -> None:
     stored.run(Entry(f"{newcomer}hsmctl team unlock {hold['cluster']} --reason killed"))  # unless it has expired
     answer(stored, f"operation resume {interrupted['operation_id']}", variables=newcomer)
     assert not answer(stored, "operation list", variables=MEMBER)
+
+
+@since_3b44661d
+def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -> None:
+    start_lab(stored)
+    cluster = answer(stored, "hsm list lab")[0]["cluster_id"]
+    history = SqliteHistory(stored.folder / "problems" / "history.sqlite")
+    problems = [problem for problem in history.problems(cluster) if problem.says]
+    findings = [stored_finding(problem) for problem in problems]
+    assert sorted((finding.kind, finding.name) for finding in findings) == [("key", "db-kek-000"), ("user", "sam")]
+    for problem, finding in zip(problems, findings, strict=True):
+        assert to_details(finding).items() >= problem.details.items()
+
+    answer(stored, "hsm wait lab")
+    stored.run(Entry("HSMCTL_STATE_HOME=problems hsmctl sync check lab --via login"))
+    assert [problem.says for problem in history.problems(cluster) if problem.says] == []
+
+
+@since_3b44661d
+@pytest.mark.parametrize(
+    ("user", "kind", "name"),
+    [("ann", "file", "../passwords/ann"), ("bob", "secretsmanager", "hsm/bob"), ("eve", "ssm", "/hsm/eve")],
+    ids=["set on the HSMs but not in the journal", "set", "only saved"],
+)
+def test_a_change_of_password_goes_on_with_its_pending_password(
+    stored: Player, user: str, kind: str, name: str
+) -> None:
+    start_lab(stored)
+    machine = f"HSMCTL_STATE_HOME=changing/{user} "
+    assert not answer(stored, "journal verify", variables=machine)["problems"]
+    move_journal(stored.folder / "changing" / user, stored.folder)
+    pending = password_in(stored, kind, name, pending=True)
+    assert password_in(stored, kind, name) != pending
+
+    answer(stored, "hsm wait lab")
+    answer(stored, "client configure app1 --cluster lab", variables="HSMCTL_STATE_HOME=newcomer ")  # the added HSMs
+    (interrupted,) = answer(stored, "operation list", variables=machine)
+    with lab_settings(stored, passwords='{ admin = { file = "secrets/admin" } }'):
+        answer(stored, f"operation resume {interrupted['operation_id']}", variables=machine)
+    assert not answer(stored, "operation list", variables=machine)
+    assert password_in(stored, kind, name) == pending
+    with lab_settings(stored, user=f'"{user}"', password=f'{{ {kind} = "{name}" }}'):
+        answer(stored, "key list --cluster lab", variables=machine)
+
+
+@pytest.mark.parametrize("folder", STORED[:-2], ids=lambda path: path.name)
+def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(folder: Path, tmp_path: Path) -> None:
+    with copy_of(folder / "up", tmp_path / "up", f"{RECORDED_IN}/up") as player:
+        start_lab(player, "--empty")
+        assert not answer(player, "journal verify")["problems"]
+        move_journal(player.folder / "state", tmp_path)
+        (interrupted,) = answer(player, "operation list")
+        places = {"admin": ("secretsmanager", "hsm/admin"), "admin2": ("ssm", "/hsm/admin2")}
+        saved = {admin: password_in(player, *place) for admin, place in places.items()}
+
+        finished = answer(player, UP_COMMAND)
+        assert finished["operation_id"] == interrupted["operation_id"]
+        assert (finished["cluster_id"], finished["state"]) == (interrupted["cluster_id"], "active")
+        assert not answer(player, "operation list")
+        for admin, (kind, name) in places.items():
+            assert password_in(player, kind, name) == saved[admin]
+            with lab_settings(player, passwords=f'{{ {admin} = {{ {kind} = "{name}" }} }}'):
+                answer(player, f"user create by_{admin} --role crypto-user --admin {admin} --sink file:by_{admin}")
 
 
 @pytest.mark.parametrize("folder", STORED[:-1], ids=lambda path: path.name)
