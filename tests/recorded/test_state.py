@@ -232,12 +232,13 @@ def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(
         assert not answer(player, "journal verify")["problems"]
         move_journal(player.folder / "state", tmp_path)
         (interrupted,) = answer(player, "operation list")
+        (created,) = answer(player, "cluster list")
         places = {"admin": ("secretsmanager", "hsm/admin"), "admin2": ("ssm", "/hsm/admin2")}
         saved = {admin: password_in(player, *place) for admin, place in places.items()}
 
         finished = answer(player, UP_COMMAND)
         assert finished["operation_id"] == interrupted["operation_id"]
-        assert (finished["cluster_id"], finished["state"]) == (interrupted["cluster_id"], "active")
+        assert (finished["cluster_id"], finished["state"]) == (created["cluster_id"], "active")
         assert not answer(player, "operation list")
         for admin, (kind, name) in places.items():
             assert password_in(player, kind, name) == saved[admin]
