@@ -57,7 +57,8 @@ _SHOWN = (StatusTopic.STATE, StatusTopic.HOLD)
 def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
     """Return all problems, worst first."""
     found = [problem for cluster in fleet.clusters or () for problem in problems_of(cluster, fleet)]
-    errors = filter(None, (fleet.error, fleet.holds_error, None if fleet.error else fleet.status_error))
+    holds_error = None if fleet.clusters else fleet.holds_error  # else it is a problem of each cluster
+    errors = filter(None, (fleet.error, holds_error, None if fleet.error else fleet.status_error))
     found += (Problem(mark=Mark.UNREADABLE, brief="", text=str(error), error=error) for error in errors)
     found += fleet.unread
     if fleet.slow_seconds:
@@ -260,6 +261,9 @@ def _of_hold(cluster: Cluster, fleet: FleetState) -> Iterator[Problem]:
         yield Problem(
             mark=Mark.ATTENTION, brief="on hold", text=text, fix=":release REASON ends the hold", cluster=cluster
         )
+    elif error := fleet.holds_error:
+        text = f"cannot tell whether it is on hold: {error}"
+        yield Problem(mark=Mark.UNREADABLE, brief="hold unknown", text=text, fix=error.hint, cluster=cluster)
 
 
 def _of_check(cluster: Cluster, check: SyncCheck) -> Iterator[Problem]:

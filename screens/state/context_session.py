@@ -157,10 +157,14 @@ class ContextSession:
             self._know(self.fleet._replace(error=error))
 
     async def read_holds(self) -> None:
-        """Read the holds on clusters from this machine."""
+        """Read the holds on clusters; if that fails, the last known ones stay, with the error."""
+        from hsmctl.change.storage import HoldsUnread
+
         try:
             found = await call(lambda: self.connection.holds.all())
             self._know(self.fleet._replace(holds={hold.cluster_id: hold for hold in found}, holds_error=None))
+        except HoldsUnread as error:
+            self._know(self.fleet._replace(holds={hold.cluster_id: hold for hold in error.known}, holds_error=error))
         except HsmctlError as error:
             self._know(self.fleet._replace(holds_error=error))
 

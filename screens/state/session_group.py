@@ -135,6 +135,7 @@ class SessionGroup:
             slow_seconds=max(fleet.slow_seconds for fleet in known),
             error=None,
             status_error=None,
+            holds_error=None,
             checks=_first(fleet.checks for fleet in known),
             holds=_first(fleet.holds for fleet in known),
             statuses=_first(fleet.statuses for fleet in known),
@@ -158,9 +159,8 @@ class SessionGroup:
 
     def _unread(self) -> Iterable[Problem]:
         for session in self.members:
-            for error in filter(
-                None, (session.fleet.error, None if session.fleet.error else session.fleet.status_error)
-            ):
+            fleet = session.fleet
+            for error in filter(None, (fleet.error or fleet.status_error, fleet.holds_error)):
                 yield _problem(context_name(session), error)
         yield from (_problem(each.name, each.error) for each in self.closed)
 

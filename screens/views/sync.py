@@ -261,6 +261,8 @@ class SyncScreen(ClusterBaseScreen):
             lines += note_lines(sign(Mark.ATTENTION), why, room.width)
         if hold := self.fleet.holds.get(self._cluster.cluster_id):
             lines += note_lines(sign(Mark.ATTENTION), f"On hold by {hold.set_by}: {hold.reason}", room.width)
+        elif error := self.fleet.holds_error:
+            lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
         scope = check_scope(check)
         scope += (
             " :check --via login asks the whole cluster."

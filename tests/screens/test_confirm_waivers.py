@@ -27,6 +27,9 @@ from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal
 from hsmctl.connection import Connection
+from hsmctl.state.io.hold_files import FileHolds
+from hsmctl.state.rules.past_check import KnownProblem
+from hsmctl.sync.rules.last_copy import KeyAtRisk, KeyRisks, LastCopyInputs, no_last_copy
 
 
 async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps(tmp_path: Path) -> None:
@@ -94,6 +97,27 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
     assert [answer.unmet for answer in answers if answer] == [()]
 
 
+async def test_a_possible_last_copy_asks_for_a_reason_of_its_own(tmp_path: Path) -> None:
+    world = World()
+    world.history.replace_problems(CLUSTER, [], [KnownProblem("keys", world.clock.now(), "Key db-kek is missing")])
+    async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
+        await stage.press("2")
+        await stage.enter("arm")
+        await stage.enter("remove")
+        await stage.sees("may hold the last copy", "Reason for --allow-last-copy")
+        assert _apply(stage).disabled
+
+
+async def test_a_hold_that_cannot_be_read_is_shown_as_unknown(tmp_path: Path) -> None:
+    connection = World().hsmctl(folder=tmp_path)
+    (tmp_path / "holds").write_text("not a folder")
+    connection.holds = FileHolds(tmp_path / "holds")
+    async with staged(connection, (120, 40)) as stage:
+        await stage.sees("whether it is on hold")
+        await stage.press("s")
+        await stage.sees("Cannot tell whether it is on hold")
+
+
 def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
     named = {key: option for option, keys in OPTIONS.items() for key in keys}
     cluster_now, now = three_hsms(), World().clock.now()
@@ -109,6 +133,7 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
         safety_checks.recent_backup(cluster_now, Ok(()), now),
         safety_checks.restorable(cluster_now, Ok(())),
         safety_checks.settled(cluster_now),
+        no_last_copy(CLUSTER, KeyRisks(keys=(KeyAtRisk("kek", "missing"),)), LastCopyInputs(leaving=(going,))),
         safety_checks.ca_located(Ok("")),
     ]
     assert {each.key: each.waiver for each in seen if each.waiver} == named

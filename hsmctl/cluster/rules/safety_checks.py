@@ -90,7 +90,8 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     )
     if isinstance(hold, Failed):
         offline = isinstance(hold.error, HoldsUnread) and hold.error.offline
-        return replace(unreadable(base, hold), fix=hold.error.hint, waived="team offline" if offline else "")
+        fix = hold.error.hint or base.fix
+        return replace(unreadable(base, hold), fix=fix, waived="team offline" if offline else "")
     if (held := hold.value) is None:
         return replace(base, holds=True, why="no hold is recorded")
     return replace(base, why=f"set by {held.set_by} on {held.set_at:%Y-%m-%d %H:%M} UTC ({held.reason})")
