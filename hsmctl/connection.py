@@ -491,6 +491,10 @@ class Connection:
             _check_without_user(prompt.owner, secret)
         return secret
 
+    def carry_answers(self, name: str, cluster_id: str) -> None:
+        """What was typed for a cluster before it was created applies to it from now on."""
+        self.answers.move(_typed_for(name), _typed_for(cluster_id))
+
     def _cached(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """What is typed for one cluster is never used for another."""
         if is_template(source):
@@ -499,8 +503,7 @@ class Connection:
         if source.kind is not SourceKind.PROMPT or not cluster:
             return cache.of(source, prompt, self._asker(source))
         cluster_id = cluster if isinstance(cluster, str) else cluster.cluster_id
-        typed_for_cluster = Source(SourceKind.PROMPT, (cluster_id,))
-        return cache.of(typed_for_cluster, prompt, lambda _: self.ask(self._naming_cluster(prompt, cluster_id)))
+        return cache.of(_typed_for(cluster_id), prompt, lambda _: self.ask(self._naming_cluster(prompt, cluster_id)))
 
     def _naming_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
         """The prompt with the cluster's id, where the operator could think of another cluster."""
@@ -574,6 +577,11 @@ class Service:
 def is_stored(password: Source | None) -> bool:
     """Whether a password can be read without somebody who types it."""
     return password is not None and password.kind is not SourceKind.PROMPT
+
+
+def _typed_for(cluster: str) -> Source:
+    """The source under which the secrets that were typed for a cluster are kept."""
+    return Source(SourceKind.PROMPT, (cluster,))
 
 
 def _login(user: str, password: Secret) -> Login:

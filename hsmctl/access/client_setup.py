@@ -221,7 +221,7 @@ class ClientSetups(Service):
         With `connect`, cloudhsm-cli is started there too and connects to the HSMs, without a login.
         """
         deadline = self.clock.monotonic() + seconds
-        chosen = tuple(hosts) or self.connection.clients.names()
+        chosen = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
 
         def look(host: str) -> tuple[ClientFinding, ...]:
             state = self.connection.clients.look(host)

@@ -6,16 +6,18 @@ import secrets
 import string
 from collections.abc import Callable
 from datetime import timedelta
+from pathlib import Path
 from typing import cast
 
 from hsmctl.access.io.password_storage import PasswordStorage, password_storage
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.secrets import AwsPassword
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, UsageError, explained
 from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
+from hsmctl.base.private_files import private_folder
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
-from hsmctl.base.settings_clusters import PLACEHOLDER
+from hsmctl.base.settings_clusters import PLACEHOLDER, cluster_folder_roots
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.uses import Uses
@@ -124,6 +126,7 @@ class Passwords(Service):
             Conflict: the storage holds another one.
         """
         yield f"writing {storage.says}"
+        self._make_cluster_folder(storage.word)
         storage.put(password)
         stored = yield from self.visible(storage, storage.read)
         if stored != password:
@@ -153,6 +156,15 @@ class Passwords(Service):
     def operations_that_set(self, place: str) -> list[Operation]:
         """The operations in the journal that have changed something with the password in a place."""
         return [operation for operation in self.connection.operations.all() if _has_set(operation, place)]
+
+    def _make_cluster_folder(self, place: str) -> None:
+        """Create a cluster's own folder, but not the one around it, which may be a medium that is not mounted."""
+        for file in place_uses(place).files:
+            folder = Path(file).parent
+            for root in cluster_folder_roots(self.context):
+                with explained(folder, "created"):
+                    if root.is_dir() and root.resolve() in folder.parents and not folder.exists():
+                        private_folder(folder)
 
     def _typed(self, user: str, cluster: Cluster | str | None) -> Secret:
         password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)

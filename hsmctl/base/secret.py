@@ -128,6 +128,12 @@ class SecretCache:
             self._known[source, prompt] = read_secret(source, lambda: ask(prompt), name=str(prompt))
         return self._known[source, prompt]
 
+    def move(self, old: Source, new: Source) -> None:
+        """Keep the secrets of one source as those of another."""
+        for source, prompt in tuple(self._known):
+            if source == old:
+                self._known[new, prompt] = self._known.pop((old, prompt))
+
     def forget(self) -> None:
         """Drop all secrets, because the change has ended or a secret was refused."""
         self._known.clear()

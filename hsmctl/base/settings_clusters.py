@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.secret import Source
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
 
@@ -49,6 +49,14 @@ def every_variant(context: Context) -> Iterator[Context]:
     """The context for any cluster without a table, and for that of each table; `{cluster}` stays in them."""
     for entry in (ClusterEntry(), *context.cluster.values()):
         yield _with_table(context, entry)
+
+
+def cluster_folder_roots(context: Context) -> Iterator[Path]:
+    """The folders in which each cluster has a folder for its password files: `vault` for `vault/{cluster}/admin`."""
+    for variant in every_variant(context):
+        for source in (variant.password, *variant.passwords.values()):
+            if source and source.kind is SourceKind.FILE and PLACEHOLDER in str(Path(source.where[0]).parent):
+                yield next(folder for folder in Path(source.where[0]).parents if PLACEHOLDER not in str(folder))
 
 
 def differs_by_cluster(context: Context) -> bool:

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from support import world
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.access.passwords import Passwords
+from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings_check import problems
 from hsmctl.base.settings_clusters import for_cluster
@@ -208,3 +209,32 @@ def test_the_home_of_an_unknown_user_is_a_missing_file(tmp_path):
     keys = {problem.key for problem in problems(context_from(tmp_path, text), environ)}
     assert keys == {"profile", "password", "customer_ca", "ssh_config", "hardware_roots[0]", "tokens[0].module"}
     assert folders({"HSMCTL_STATE_HOME": f"{home}/state"}).state_folder.parent.name == home
+
+
+def test_a_password_typed_before_a_cluster_existed_is_used_for_that_cluster_alone():
+    typed = iter(("for orders", "for staging"))
+    connection = connection_with_two_clusters(world.lab_context(), lambda _: Secret(next(typed)))
+    prompt = Prompt(PromptKind.NEW_PASSWORD, "app")
+    connection.asked(prompt, "orders")
+    connection.carry_answers("orders", ORDERS)
+    assert connection.asked(prompt, STAGING) == Secret("for staging")
+    assert connection.asked(prompt, ORDERS) == Secret("for orders")
+
+
+def test_no_password_is_saved_under_a_name_with_the_placeholder(tmp_path):
+    with pytest.raises(UsageError, match="replaced only in the context"):
+        world.hsmctl().use(Passwords).place("admin", f"file:{tmp_path}/{{cluster}}", ORDERS)
+
+
+def test_a_cluster_gets_its_folder_only_inside_one_that_exists(tmp_path):
+    context = context_from(tmp_path, '[context.prod]\npasswords.admin = { file = "vault/{cluster}/admin" }')
+    passwords = connection_with_two_clusters(context).use(Passwords)
+    place = passwords.place("admin", cluster="orders")
+    with pytest.raises(Denied, match="folder does not exist"):
+        list(passwords.provided(place, "admin", "orders"))
+    (tmp_path / "vault").mkdir()
+    with pytest.raises(Denied, match="folder does not exist"):
+        list(passwords.provided(f"file:{tmp_path}/media/admin", "admin", "orders"))
+    list(passwords.provided(place, "admin", "orders"))
+    assert (tmp_path / "vault/orders/admin").read_text()
+    assert (tmp_path / "vault/orders").stat().st_mode & 0o777 == 0o700
