@@ -17,6 +17,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import (
     DESCRIBES,
@@ -100,7 +101,10 @@ class Clusters(Service):
             ),
         )
         plan = self.plan_create_unchecked(wanted, preconditions)
-        return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings)) if backup else plan
+        if backup is None:
+            return plan
+        passwords = self.use(ReplacedPasswords).of_backup(backup)
+        return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings, *passwords))
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
         """Create a cluster without checking options, subnets and quota; the lab also makes what AWS no longer does."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from pathlib import Path
 
+from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState, called, is_id
@@ -244,7 +245,12 @@ class ClusterUp(Service):
         known = self.use(UserAccounts).list(cluster, host).users if ready and cluster.active_hsms and not fresh else ()
         admin, *others = (
             PlannedUser(
-                name=name, role=role, sink=place, host=host, kept=self._kept(name, place, cluster) if fresh else ""
+                name=name,
+                role=role,
+                sink=place,
+                host=host,
+                cluster=cluster.cluster_id or request.name,
+                kept=self._kept(name, place, cluster) if fresh else "",
             )
             for name, role, place in wanted
         )
@@ -325,6 +331,8 @@ class ClusterUp(Service):
                 yield f"the cluster's security group must allow {target.client.host}; --admit adds a rule"
             if all(user.role is not Role.ADMIN for user in target.users):
                 yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"
+        for user in (target.admin, *target.users) if needs_activation(cluster) else target.users:
+            yield from self.use(PasswordSharing).reuse_warnings(cluster, user.name, user.sink)
         if request.hsms < (had := len(existing_hsms(cluster))):
             yield (
                 f"its {had} HSMs are all kept; to remove some: hsmctl cluster scale {cluster.cluster_id} --to "

@@ -79,7 +79,7 @@ class UpSteps(Service):
 
     def _provide(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = PlannedUser.of(step.inputs)
-        yield from self.use(Passwords).provided(user.sink, user.name)
+        yield from self.use(Passwords).provided(user.sink, user.name, user.cluster)
         return {}
 
     def _admit(self, step: Step, found: StepResults) -> Wait[StepResults]:
@@ -101,7 +101,7 @@ class UpSteps(Service):
         if pem is None:
             why = "its certificate was deleted from the state folder"
             raise Conflict(f"the CA of {cluster.cluster_id} is unknown", why, "run it again with --trust-anchor FILE")
-        if (own := self.context.customer_ca) and not own.exists():
+        if (own := self.connection.context_of(cluster).customer_ca) and not own.exists():
             yield f"writing {own}"
             write_output(own, _CA_FILE, pem.encode())
         setups, state = self.use(ClientSetups), self.connection.clients.look(wanted.host)

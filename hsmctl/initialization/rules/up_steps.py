@@ -56,6 +56,8 @@ class PlannedUser(Inputs):
     kept: str = ""
     """What the plan says about its password."""
     host: str = ""
+    cluster: str = ""
+    """The cluster's id, or its name if the plan creates it."""
 
 
 @dataclass(frozen=True, kw_only=True)
