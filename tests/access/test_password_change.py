@@ -1,0 +1,418 @@
+"""A password change changes the password or says that it did not, and loses none that is still needed."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import keyring
+import pytest
+from keyring.backend import KeyringBackend
+from support import world
+from support.aws.memory_secrets import MemorySecrets
+from support.command_run import Ran, hsmctl
+from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsole, MemoryConsoles, MemorySession
+
+from hsmctl.access.password_sharing import PasswordSharing
+from hsmctl.access.passwords import Passwords
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.change.rules.operation import OperationState
+from hsmctl.cluster.password_policy import password_statements
+from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope
+from hsmctl.host.rules.user import Role
+from hsmctl.token.rules.replica import Replica
+
+STORES = ("file", "keyring", "secretsmanager", "ssm")
+OTHER = "cluster-b3c4d5e6f7g"
+LEAKED = "Leaked-in-March1"
+RESTORE = "cluster create --from-backup backup-q2w3e4r5t6y --subnet subnet-a --subnet subnet-b --dry-run"
+
+
+class MemoryKeyring(KeyringBackend):
+    __module__ = "keyring.backends.SecretService"
+    priority = 0
+
+    def __init__(self):
+        self.entries = {}
+
+    def get_password(self, service, username):
+        return self.entries.get((service, username))
+
+    def set_password(self, service, username, password):
+        self.entries[service, username] = password
+
+    def delete_password(self, service, username):
+        del self.entries[service, username]
+
+
+class LosingSession(MemorySession):
+    def change_password(self, *arguments):
+        super().change_password(*arguments)
+        raise Unreachable("user change-password", "the connection closed before the result arrived")
+
+
+class GuardedConsoles(MemoryConsoles):
+    """Logins pass the failed-login guard, and the answer to a change can be lost."""
+
+    loses_answers = False
+
+    @contextmanager
+    def open(self, host, cluster_id, config=""):
+        consoles = self
+
+        class Console(MemoryConsole):
+            @contextmanager
+            def login(self, login, role, factor=None):
+                with consoles.gate(Replica(name=host, cluster_id=cluster_id), login, 60):
+                    with super().login(login, role, factor) as session:
+                        pass
+                yield LosingSession(consoles.cluster, login.user) if consoles.loses_answers else session
+
+        yield Console(self.cluster, cluster_id, host)
+
+
+class Vault(world.World):
+    """A cluster whose passwords are all in one kind of store."""
+
+    def __init__(self, folder: Path, kind: str) -> None:
+        super().__init__(keys=())
+        self.folder = folder
+        self.kind = kind
+        self.stored = MemorySecrets()
+        self.aws.client = lambda *_: self.stored
+        self.consoles = GuardedConsoles(self.consoles.cluster)
+        self.hsms = self.consoles.cluster
+        passwords = {user: self.source(user) for user in ("admin", "crypto_user")}
+        self.context = replace(world.lab_context(), passwords=passwords)
+        self.consoles.gate = self.connect().breaker.gate
+        for user in passwords:
+            self.storage(user).put(Secret(ADMIN_PASSWORD))
+
+    def source(self, name: str) -> Source:
+        where = {"file": (str(self.folder / name),), "keyring": ("hsm", name)}.get(self.kind, (f"/hsm/{name}",))
+        return Source(SourceKind(self.kind), where)
+
+    def sink(self, name: str) -> str:
+        return f"{self.kind}:{'/'.join(self.source(name).where)}"
+
+    def connect(self):
+        return self.hsmctl(self.context, folder=self.folder)
+
+    def storage(self, user: str, name: str = ""):
+        return self.connect().use(Passwords).storage(self.sink(name or user), user)
+
+    def run(self, line: str, code: int = 0) -> Ran:
+        ran = hsmctl(self, *line.split(), context=self.context, folder=self.folder)
+        assert ran.code == code, ran.out + ran.err
+        return ran
+
+    def change(self, user: str, options: str = "", code: int = 0) -> Ran:
+        return self.run(f"user change-password {user} --cluster {world.CLUSTER} {options}", code)
+
+    @property
+    def operation(self):
+        return self.connect().operations.all()[-1]
+
+    def resume(self, code: int = 0) -> Ran:
+        return self.run(f"operation resume {self.operation.operation_id}", code)
+
+    def password(self, user: str) -> Secret:
+        (password,) = {users[user].password for users in self.hsms.users.values()}
+        return Secret(password)
+
+    def copy(self, user: str):
+        return self.storage(user).copy(self.operation.plan.steps[0].inputs["copy_suffix"])
+
+    def add_cluster(self, **changes) -> None:
+        self.plane.held[OTHER] = replace(self.plane.held[world.CLUSTER], cluster_id=OTHER, hsms=(), **changes)
+
+    def forget_journal_after(self, kind: str, number: int) -> None:
+        """Leave the journal as a process does that is killed after this record."""
+        records = self.journal.written
+        last = max(at for at, record in enumerate(records) if (record["kind"], record.get("number")) == (kind, number))
+        del records[last + 1 :]
+
+
+@pytest.fixture(autouse=True)
+def memory_keyring():
+    before = keyring.get_keyring()
+    keyring.set_keyring(MemoryKeyring())
+    yield
+    keyring.set_keyring(before)
+
+
+@pytest.fixture(params=STORES)
+def any_vault(request, tmp_path: Path) -> Vault:
+    return Vault(tmp_path, request.param)
+
+
+@pytest.fixture
+def vault(tmp_path: Path) -> Vault:
+    return Vault(tmp_path, "ssm")
+
+
+def test_a_stale_pending_password_is_not_set_and_an_admins_is_not_lost(any_vault: Vault) -> None:
+    storage = any_vault.storage("admin")
+    storage.pending().put(Secret(LEAKED))
+    assert "which is not used" in any_vault.change("admin").err
+    assert storage.read() == any_vault.password("admin")
+    assert storage.read() not in (Secret(LEAKED), Secret(ADMIN_PASSWORD))
+    assert storage.pending().read() is None
+    files = [path.read_text() for path in any_vault.folder.glob("admin*")]
+    assert LEAKED in str([files, vars(any_vault.stored), keyring.get_keyring().entries])
+
+
+def test_an_admins_old_password_is_kept_and_a_restore_says_where(any_vault: Vault) -> None:
+    assert f"was in {any_vault.sink('admin')}" in any_vault.run(RESTORE).out
+    any_vault.change("admin")
+    first_copy = any_vault.copy("admin")
+    any_vault.change("admin")
+    assert first_copy.read() == Secret(ADMIN_PASSWORD)
+    assert f"restores is in {first_copy.says}" in " ".join(any_vault.run(RESTORE).out.split())
+    (backup,) = any_vault.plane.backup_list
+    any_vault.plane.backup_list = (replace(backup, created=world.NOW.replace(year=2100)),)
+    assert "restores is in" not in " ".join(any_vault.run(RESTORE).out.split())
+
+
+def test_refused_changes_leave_one_copy(vault: Vault) -> None:
+    vault.storage("admin").replace(Secret("not the admin's"))
+    vault.change("admin", code=4)
+    vault.change("admin", code=4)
+    assert len([name for name in vault.stored.parameters if "replaced" in name]) == 1
+
+
+def test_a_secret_without_room_for_a_label_stays_unchanged(tmp_path: Path) -> None:
+    vault = Vault(tmp_path, "secretsmanager")
+    vault.stored.secrets["/hsm/admin"] |= {f"replaced-{number}": "earlier" for number in range(19)}
+    assert "at most 20 labels" in vault.change("admin", code=5).err
+    assert vault.password("admin") == Secret(ADMIN_PASSWORD)
+
+
+def test_a_sink_that_holds_the_current_password_is_refused_and_a_new_one_is_set(any_vault: Vault) -> None:
+    sink = f"--sink {any_vault.sink('pay')}"
+    any_vault.run(f"user create pay --role crypto-user {sink}")
+    assert "was not changed" in any_vault.change("pay", sink, 5).err
+    any_vault.storage("pay").replace(Secret("put there by Ann"))
+    any_vault.change("pay", sink)
+    assert any_vault.password("pay") == Secret("put there by Ann")
+    assert not any_vault.connect().breaker.refused()
+
+
+@pytest.mark.parametrize("user", ["admin", "crypto_user"])
+def test_a_copy_of_the_contexts_password_is_no_new_one(vault: Vault, user: str) -> None:
+    vault.storage(user, "other").put(Secret(ADMIN_PASSWORD))
+    assert "holds the current one" in vault.change(user, f"--sink {vault.sink('other')}", 5).err
+    assert "admin" not in vault.hsms.attempts
+
+
+def test_a_password_that_nothing_suggests_is_current_costs_no_login(vault: Vault) -> None:
+    vault.storage("crypto_user", "other").put(Secret("put there by Ann"))
+    assert "still reads the old password" in vault.change("crypto_user", f"--sink {vault.sink('other')}").err
+    assert vault.hsms.attempts == ["admin"]
+
+
+def test_a_refused_test_login_is_not_repeated(vault: Vault) -> None:
+    vault.storage("crypto_user").replace(Secret("put there by Ann"))
+    vault.storage("admin").replace(Secret("not the admin's"))
+    for _ in range(2):
+        vault.change("crypto_user", f"--sink {vault.sink('crypto_user')}", 4)
+    assert vault.hsms.attempts == ["crypto_user", "admin"]
+
+
+@pytest.mark.parametrize("hindrance", [{"failures": 5}, {"mfa": True}])
+def test_a_password_that_cannot_be_tested_gets_a_warning(vault: Vault, hindrance: dict) -> None:
+    for users in vault.hsms.users.values():
+        users["crypto_user"] = replace(users["crypto_user"], **hindrance)
+    assert "may be the current one" in vault.change("crypto_user", f"--sink {vault.sink('crypto_user')}").err
+
+
+@pytest.mark.parametrize("options", ["", "--sink ssm:/hsm/next"])
+def test_the_only_admins_lost_answer_is_resumed_with_one_login(vault: Vault, options: str) -> None:
+    vault.consoles.loses_answers = True
+    vault.change("admin", options, 3)
+    vault.consoles.loses_answers = False
+    vault.resume()
+    assert vault.storage("admin", "next" if options else "").read() == vault.password("admin")
+    assert vault.hsms.attempts == ["admin", "admin"]
+
+
+def test_a_lost_request_costs_one_failed_login_and_a_lost_answer_after_it_none(vault: Vault) -> None:
+    vault.hsms.cut_after = 0
+    vault.change("admin", code=3)
+    vault.hsms.cut_after = None
+    vault.consoles.loses_answers = True
+    vault.resume(3)
+    vault.consoles.loses_answers = False
+    vault.resume()
+    assert vault.storage("admin").read() == vault.password("admin") != Secret(ADMIN_PASSWORD)
+    assert len(vault.hsms.attempts) == 4
+    assert not vault.connect().breaker.refused()
+
+
+def test_a_change_that_reached_some_hsms_stays_open_and_names_the_new_password(vault: Vault) -> None:
+    vault.hsms.cut_after = 1
+    vault.change("admin", code=3)
+    assert "/hsm/admin.pending" in vault.resume(4).err
+    vault.resume(4)
+    assert vault.operation.state is OperationState.OPEN
+    assert len(vault.hsms.attempts) == 3
+
+
+def test_another_operations_pending_password_is_not_taken(vault: Vault) -> None:
+    vault.hsms.cut_after = 0
+    vault.change("crypto_user", code=3)
+    vault.hsms.cut_after = None
+    vault.storage("crypto_user").pending().replace(Secret(LEAKED))
+    assert "no longer holds" in vault.resume(5).err
+    assert vault.password("crypto_user") == Secret(ADMIN_PASSWORD)
+
+
+def test_a_pending_password_that_aws_does_not_show_is_not_done(vault: Vault) -> None:
+    vault.change("crypto_user")
+    vault.forget_journal_after("step-done", 2)
+    new_value = vault.stored.parameters["/hsm/crypto_user"]
+    vault.storage("crypto_user").replace(Secret(ADMIN_PASSWORD))
+    assert "not yet visible" in vault.resume(3).err
+    vault.stored.parameters["/hsm/crypto_user.pending"] = new_value
+    vault.resume()
+    assert vault.storage("crypto_user").read() == vault.password("crypto_user")
+
+
+@pytest.mark.parametrize("number", [3, 4])
+def test_a_finished_promotion_can_be_repeated(any_vault: Vault, number: int) -> None:
+    any_vault.change("admin")
+    password = any_vault.password("admin")
+    any_vault.forget_journal_after("step-started", number)
+    any_vault.resume()
+    assert any_vault.storage("admin").read() == any_vault.password("admin") == password
+    assert any_vault.copy("admin").read() == Secret(ADMIN_PASSWORD)
+
+
+@pytest.mark.parametrize("killed_in", ["change", "promotion", "finished promotion"])
+def test_an_operation_of_3b44661d_is_resumed_with_its_pending_password(any_vault: Vault, killed_in: str) -> None:
+    any_vault.consoles.loses_answers = True
+    any_vault.change("admin", code=3)
+    any_vault.consoles.loses_answers = False
+    password = any_vault.password("admin")
+    started = any_vault.journal.written[0]
+    later_inputs = ("copy_suffix", "old_source", "kept_in")
+    steps = tuple(
+        replace(step, inputs={name: text for name, text in step.inputs.items() if name not in later_inputs})
+        for step in started["plan"].steps[2:]
+    )
+    operation = {"operation": started["operation"]}
+    records = [{**started, "plan": replace(started["plan"], steps=steps)}]
+    records.append({**operation, "kind": "step-started", "number": 1})
+    if killed_in != "change":
+        records.append({**operation, "kind": "step-done", "number": 1, "found": {"user": "admin"}})
+        records.append({**operation, "kind": "step-started", "number": 2})
+    if killed_in == "finished promotion":
+        any_vault.storage("admin").replace(password)
+        any_vault.storage("admin").pending().discard()
+    any_vault.journal.written[:] = records
+    resumed = any_vault.resume()
+    assert any_vault.storage("admin").read() == any_vault.password("admin") == password
+    assert ("old password kept in" in resumed.out) == (killed_in != "finished promotion")
+
+
+@pytest.mark.parametrize("denied", [set(), {"GetParameterHistory"}])
+def test_every_parameter_of_a_change_has_the_owners_kms_key(vault: Vault, denied: set[str]) -> None:
+    vault.stored.keys = {"/hsm/admin": "alias/team"}
+    vault.stored.denied = denied
+    assert "aws/ssm" not in vault.change("admin").err
+    assert len(vault.stored.keys) == 3
+    assert set(vault.stored.keys.values()) == {"alias/team"}
+
+
+def test_a_hidden_kms_key_gets_a_warning(vault: Vault) -> None:
+    vault.stored.denied = {"GetParameterHistory", "DescribeParameters"}
+    assert "aws/ssm" in vault.change("admin").err
+
+
+def test_a_provisioner_may_read_a_parameters_key_and_copy_it(vault: Vault) -> None:
+    allowed = {
+        (action, resource.partition(":parameter")[2])
+        for statement in password_statements(PolicyRole.PROVISIONER, PolicyScope(), vault.context)
+        for action in statement.actions
+        for resource in statement.resources
+    }
+    copies = ("/hsm/admin.replaced-*", "/hsm/admin.pending.replaced-*")
+    assert {(action, name) for action in ("ssm:GetParameter", "ssm:PutParameter") for name in copies} <= allowed
+    assert ("ssm:GetParameterHistory", "/hsm/admin") in allowed
+
+
+def test_a_stored_value_that_is_no_password_is_replaced(vault: Vault) -> None:
+    vault.stored.parameters["/hsm/crypto_user"] = '{"username": "crypto_user"}'
+    vault.change("crypto_user")
+    assert vault.storage("crypto_user").read() == vault.password("crypto_user")
+
+
+def test_an_empty_place_gets_the_new_password(any_vault: Vault) -> None:
+    any_vault.context.passwords["crypto_user"] = any_vault.source("empty")
+    any_vault.change("crypto_user")
+    assert any_vault.storage("crypto_user", "empty").read() == any_vault.password("crypto_user")
+
+
+@pytest.mark.parametrize("user", ["admin", "crypto_user"])
+def test_a_place_that_another_cluster_reads_is_not_overwritten(any_vault: Vault, user: str) -> None:
+    any_vault.add_cluster()
+    assert OTHER in any_vault.change(user, code=5).err
+    any_vault.change(user, f"--sink {any_vault.sink('own')}")
+    assert any_vault.storage(user).read() == Secret(ADMIN_PASSWORD)
+    assert any_vault.storage(user, "own").read() == any_vault.password(user) != Secret(ADMIN_PASSWORD)
+
+
+@pytest.mark.parametrize(
+    ("other", "code"),
+    [
+        ({"state": ClusterState.UNINITIALIZED}, 0),
+        ({"state": ClusterState.DELETED}, 0),
+        ({"state": ClusterState.UNINITIALIZED, "source_backup_id": "backup-q2w3e4r5t6y"}, 5),
+    ],
+)
+def test_only_a_cluster_with_users_needs_a_password(vault: Vault, other: dict, code: int) -> None:
+    vault.add_cluster(**other)
+    vault.change("crypto_user", code=code)
+    assert not any("replaced" in name for name in vault.stored.parameters)
+
+
+@pytest.mark.parametrize("how", ["outside the context", "a place of its own", "its original"])
+def test_the_password_is_kept_for_a_cluster_that_may_be_a_clone(vault: Vault, how: str) -> None:
+    if how == "its original":
+        vault.plane.held[world.CLUSTER] = replace(vault.plane.held[world.CLUSTER], source_backup_id="backup-1")
+    elif how == "outside the context":
+        vault.add_cluster()
+        vault.context = replace(vault.context, clusters=(world.CLUSTER,))
+    else:
+        vault.add_cluster()
+        own = ClusterEntry(passwords={"crypto_user": vault.source("own")})
+        vault.context = replace(vault.context, cluster={OTHER: own}, clients=(ClientEntry(name="app1"),))
+    vault.change("crypto_user")
+    assert vault.copy("crypto_user").read() == Secret(ADMIN_PASSWORD)
+
+
+def test_another_context_that_names_the_place_is_heeded(vault: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
+    config = vault.folder / "config.toml"
+    config.write_text(f'[context.prod]\nclusters = ["{OTHER}"]\nuser = "crypto_user"\npassword = {{ ssm = "/cu" }}\n')
+    monkeypatch.setenv("HSMCTL_CONFIG", str(config))
+    vault.context = replace(vault.context, kind=ContextKind.AWS, clusters=(world.CLUSTER,))
+    sharing = vault.connect().use(PasswordSharing)
+    cluster = vault.plane.held[world.CLUSTER]
+    assert sharing.needs_copy(cluster, "crypto_user", Role.CRYPTO_USER, "ssm:/cu")
+    assert not sharing.needs_copy(cluster, "crypto_user", Role.CRYPTO_USER, "ssm:/elsewhere")
+    vault.add_cluster()
+    assert not sharing.sole_use(cluster, "crypto_user", "ssm:/cu").holds
+
+
+def test_another_clusters_password_for_a_new_user_gets_a_warning(vault: Vault) -> None:
+    create = f"user create pay --role crypto-user --cluster {world.CLUSTER} --dry-run"
+    vault.context.passwords["pay"] = vault.source("pay")
+    vault.add_cluster()
+    assert "same password" not in vault.run(create).out
+    vault.storage("pay").put(Secret("of the other cluster"))
+    assert f"same password as on {OTHER}" in vault.run(create).out
