@@ -68,9 +68,9 @@ class GuardedConsoles(MemoryConsoles):
         class Console(MemoryConsole):
             @contextmanager
             def login(self, login, role, factor=None):
-                with consoles.gate(Replica(name=host, cluster_id=cluster_id), login, 60):
-                    with super().login(login, role, factor) as session:
-                        pass
+                gate = consoles.gate(Replica(name=host, cluster_id=cluster_id), login, 60)
+                with gate, super().login(login, role, factor) as session:
+                    pass
                 yield LosingSession(consoles.cluster, login.user) if consoles.loses_answers else session
 
         yield Console(self.cluster, cluster_id, host)

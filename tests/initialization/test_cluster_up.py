@@ -251,3 +251,12 @@ def test_a_chain_is_put_in_order_and_anything_else_is_unchanged() -> None:
         assert in_issuing_order(given) == ordered
     for given in (root.pem + lowest.pem, "no certificate"):
         assert in_issuing_order(given) == given
+
+
+def test_the_passwords_of_another_cluster_get_a_warning(region: EmptyRegion) -> None:
+    assert "same password" not in region.run(*UP).err
+    (first,) = region.plane.held
+    own = replace(CONTEXT, password=Source(SourceKind.SECRETS_MANAGER, ("hsm/{cluster}/app",)))
+    plan = region.run("cluster", "up", "staging", "--dry-run", context=own).out
+    assert f"admin gets the same password as on {first}" in plan
+    assert "app gets the same password" not in plan

@@ -12,6 +12,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.host.approval import AdminAccess
 from hsmctl.kms.rules.store import KmsPassword
@@ -221,3 +222,15 @@ def test_a_key_store_of_an_older_lab_opens(world):
     (world.folder / "kms.json").write_text(json.dumps([old]))
     world.start_kms()
     assert world.data("kms store repair old")["found"]["state"] == "connected"
+
+
+def test_a_new_password_replaces_the_stored_one_which_a_clone_may_need(world):
+    stored = world.folder / "kmsuser"
+    world.context = replace(world.context, passwords={"kmsuser": Source(SourceKind.FILE, (str(stored),))})
+    world.connected()
+    old = stored.read_text()
+    clone(world, hsms=())
+    world.run("kms store repair --new-password")
+    assert stored.read_text() != old
+    assert stored.read_text().strip() in world.tried
+    assert [copy.read_text() for copy in world.folder.glob("kmsuser.*")] == [old]
