@@ -20,13 +20,13 @@ from typing import Any
 
 from hsmctl.base.errors import Conflict, Unreachable, described
 from hsmctl.base.extras import install_command
-from hsmctl.lab.aws.hsm_processes import ProcessState
 from hsmctl.lab.client.host import EmulatedHost, check_available
 from hsmctl.lab.configuration import LabConfiguration, Options
 from hsmctl.lab.context import environment
 from hsmctl.lab.faults.fault import KINDS, ActiveFaults, Fault
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.folder_owner import end_owner, exclusive_lock, wait_free
+from hsmctl.lab.hsm_processes import ProcessState
 from hsmctl.lab.network.address_plan import Topology
 from hsmctl.lab.supervisor_client import SupervisorClient, find
 

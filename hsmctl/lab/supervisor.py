@@ -43,7 +43,7 @@ from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.folder_owner import AlreadyLocked, end_owner, lock_file, still_owned
 from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.fleet import Fleet
-from hsmctl.lab.network.lab_network import LabNetwork
+from hsmctl.lab.lab_network import LabNetwork
 from hsmctl.lab.supervisor_calls import SETTLE_SECONDS, SupervisorCalls
 
 if TYPE_CHECKING:

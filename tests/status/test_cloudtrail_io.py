@@ -13,7 +13,7 @@ from support.world import with_clients
 
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.lab.aws.hsm_processes import HsmPlace
+from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 HOUR = timedelta(hours=1)

@@ -8,8 +8,8 @@ from hsmctl.lab.aws.cloudhsm_backup import take_backup
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext, invalid, not_found
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_ec2_id, new_id
 from hsmctl.lab.aws.cloudhsm_transition import build, clone_source
-from hsmctl.lab.aws.hsm_processes import ProcessState
 from hsmctl.lab.aws.json_model import Members
+from hsmctl.lab.hsm_processes import ProcessState
 from hsmctl.lab.network.dual_stack import ipv6
 
 _REMEMBERED = 64

@@ -10,7 +10,7 @@ from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.lab.aws.cloudhsm_backup import KEPT_DELETED, backup_to_restore
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord
-from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
+from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 
 CREATION_FAILED = "HSM creation failed. Please delete this HSM and try again."
 """AWS's message for an HSM that it could not create."""

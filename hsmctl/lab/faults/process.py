@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hsmctl.lab.aws.hsm_processes import ProcessState
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.replication import Replicator
+from hsmctl.lab.hsm_processes import ProcessState
 
 _START_SECONDS = 60.0
 

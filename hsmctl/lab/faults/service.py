@@ -13,9 +13,9 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm_request import Operation, ServiceContext
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_ec2_id, new_id
 from hsmctl.lab.aws.cloudhsm_transition import placement
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
+from hsmctl.lab.hsm_processes import HsmPlace
 
 Run = Callable[[Operation, Members], Members]
 """Runs an operation of the emulated service in the lab's region."""

@@ -14,9 +14,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.hsm.key_attributes import reference
 from hsmctl.lab.hsm.user import UserRole
+from hsmctl.lab.hsm_processes import HsmPlace
 
 _NO_LOG, _KEY_LOG, _USER_LOG = "MINIMAL_LOG_ENTRY (0)", "MGMT_KEY_DETAILS_LOG (1)", "MGMT_USER_DETAILS_LOG (2)"
 _CRYPTO_USER = "CN_CRYPTO_USER (1)"

@@ -17,7 +17,6 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.folder import LabFolder, NodeFolder, write_private
 from hsmctl.lab.folder_owner import end_owner
@@ -31,6 +30,7 @@ from hsmctl.lab.hsm.program_clone import Cloner, ProgramClones
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.replication import Replicator
 from hsmctl.lab.hsm.softhsm import TOKEN_KEY_BYTES
+from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.network.address_plan import free_address
 
 BUILDERS = 4

@@ -11,11 +11,11 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from hsmctl.base.errors import Unreachable
-from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm.policy import Policies
 from hsmctl.lab.hsm.process import Event, NodeProcess
 from hsmctl.lab.hsm.user import HsmUsers, User
+from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 
 _READY_SECONDS = 60.0
 _ANSWER_SECONDS = 10.0

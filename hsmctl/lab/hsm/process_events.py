@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.process import Event, NodeProcess
 from hsmctl.lab.hsm.replication import Delivery, ObjectChange, ObjectChangeKind, Replicator
 from hsmctl.lab.hsm.softhsm import object_files
+from hsmctl.lab.hsm_processes import HsmPlace
 
 _log = logging.getLogger(__name__)
 

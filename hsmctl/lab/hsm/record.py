@@ -9,8 +9,8 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import Self
 
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.folder import NodeFolder, write_private
+from hsmctl.lab.hsm_processes import HsmPlace
 
 # SoftHSM uses the number of tokens as the id of its empty slot, and aborts if a token has this id.
 _FIRST_SLOT = 0x10000

@@ -35,7 +35,7 @@ from support.lab.emulated_aws import (
 
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm import OPERATIONS
-from hsmctl.lab.aws.hsm_processes import ProcessState
+from hsmctl.lab.hsm_processes import ProcessState
 
 
 @pytest.fixture

@@ -29,8 +29,8 @@ from support.lab.emulated_aws import (
     cluster,
 )
 
-from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.aws.moto_journal import MotoJournal
+from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 
 
 @pytest.fixture

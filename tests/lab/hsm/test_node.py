@@ -19,7 +19,6 @@ from support.lab.lone_hsm import ADDRESS, PASSWORD, Running
 
 from hsmctl.base.errors import Denied, DeviceError, PinRefused, Unreachable
 from hsmctl.lab import folder_owner
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.client.configuration_file import ClusterEntry
 from hsmctl.lab.client.connection import HsmConnection, Refusal
 from hsmctl.lab.folder import LabFolder, NodeFolder
@@ -31,6 +30,7 @@ from hsmctl.lab.hsm.object_file import CKA_CLASS, parse
 from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import locked
+from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.rules.key import KeyKind, KeySpec
 
 

@@ -3,13 +3,13 @@
 import pytest
 
 from hsmctl.base.errors import DeviceError
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.key_value import public_part
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.seed_keys import seed_specs, write_seed_keys
 from hsmctl.lab.hsm.softhsm import object_files, read_object, remove_object
+from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.rules.hsm_limits import limits
 from hsmctl.token.rules.key import PAIRED
 

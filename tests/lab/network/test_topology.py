@@ -9,8 +9,8 @@ from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab.faults.fault import KINDS, Family, Fault, new_fault
 from hsmctl.lab.faults.network import NET_FAULTS, check_possible, with_faults
+from hsmctl.lab.lab_network import CERTIFICATE
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology
-from hsmctl.lab.network.lab_network import CERTIFICATE
 from hsmctl.lab.network.topology import healthy_network
 from hsmctl.lab_client.values import LAB_NETWORKS
 from hsmctl.net.rules.explain import Question, explain

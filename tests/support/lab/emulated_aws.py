@@ -25,13 +25,13 @@ from support.initialization.certificates import root
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.gateway import ControlCall, Gateway, GatewayCredentials, serve
-from hsmctl.lab.aws.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 from hsmctl.lab.aws.router import Router
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router
 from hsmctl.lab.aws.sts import Sts
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.audit_log import AuditTrail
+from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 
 BotoClient = Any
 """A boto3 client, whose methods exist at run time only."""

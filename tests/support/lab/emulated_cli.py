@@ -16,7 +16,6 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.agent.inventory import Refused
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.client.cloudhsm_cli import Tool
 from hsmctl.lab.client.configuration_file import ClusterEntry, Installation, server_entries, write
 from hsmctl.lab.client.connection import Disconnected, Refusal
@@ -30,6 +29,7 @@ from hsmctl.lab.hsm.limits import KeyLimits
 from hsmctl.lab.hsm.module_lock import RestartLock
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
+from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.rules.hsm_limits import limits
 
 PASSWORD = "correct horse"

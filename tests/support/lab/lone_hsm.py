@@ -12,12 +12,12 @@ from typing import Any
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.secret import Secret
-from hsmctl.lab.aws.hsm_processes import HsmPlace
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers
+from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
