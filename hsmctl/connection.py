@@ -507,8 +507,8 @@ class Connection:
 
     def _naming_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
         """The prompt with the cluster's id, where the operator could think of another cluster."""
-        others = {*self._cluster_names, *self.context.clusters, *(entry.cluster for entry in self.context.tokens)}
-        others -= {cluster_id, ""}
+        listed = self.context.clusters or tuple(entry.cluster for entry in self.context.tokens)
+        others = {*self._cluster_names, *listed} - {cluster_id, ""}
         if prompt.owner.endswith(cluster_id) or not (others or differs_by_cluster(self.context)):
             return prompt
         return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)

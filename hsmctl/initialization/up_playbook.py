@@ -120,6 +120,7 @@ class UpSteps(Service):
                 f"user {user.name} exists", why, f"hsmctl user repair {shell_word(user.name)} --role {user.role}"
             )
         if known is None:
+            self.connection.carry_answers(user.cluster, cluster.cluster_id)
             access = AdminAccess(
                 cluster_id=cluster.cluster_id, host=user.host, admin_sink=NewAdmin.of(step.inputs).admin_sink or None
             )
