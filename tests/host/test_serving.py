@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import time
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
-from support.host.memory_clients import MemoryConsole, MemoryConsoles
+from support.host.memory_clients import PointedConsoles
 from support.world import CLUSTER, ZONES, FakeClock, World, aws_context, hsm, three_hsms
 
 from hsmctl.aws.cluster import HsmState
@@ -71,20 +71,9 @@ def test_an_ipv6_address_counts_and_that_of_a_deleted_hsm_does_not() -> None:
     assert serving(ClientConfiguration(clusters=(entry("2001:db8::1", OF_COPY),)), dual, [former]).serves
 
 
-class PointedConsoles(MemoryConsoles):
-    def __init__(self, world: World, **addresses: tuple[str, ...]) -> None:
-        super().__init__(world.consoles.cluster, *addresses)
-        self._addresses = addresses
-
-    @contextmanager
-    def open(self, host, cluster_id, config=""):
-        with super().open(host, cluster_id):
-            yield MemoryConsole(replace(self.cluster, addresses=self._addresses[host]), cluster_id, host)
-
-
 def test_another_cluster_counts_although_the_context_does_not_list_it() -> None:
     world = two_clusters()
-    world.consoles = PointedConsoles(world, app1=(OWN, OF_COPY), app2=(OWN,))
+    world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN, OF_COPY), app2=(OWN,))
     console = world.hsmctl(replace(aws_context(), clusters=(CLUSTER,))).console
     assert console.speaker(CLUSTER) == "app2"
     with pytest.raises(NotServed, match=f"app1 also has addresses of {COPY}"), console.open(CLUSTER, "app1"):
@@ -93,7 +82,7 @@ def test_another_cluster_counts_although_the_context_does_not_list_it() -> None:
 
 def test_a_host_that_did_not_answer_is_named_beside_one_that_serves_another_cluster() -> None:
     world = two_clusters()
-    world.consoles = PointedConsoles(world, app1=(OWN,), app2=(OF_COPY,))
+    world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN,), app2=(OF_COPY,))
     world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     with pytest.raises(Unreachable, match=f"app2 serves {COPY}; app1 could not be asked"):
         world.hsmctl().console.speaker(CLUSTER)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import PointedConsoles
 from support.world import CLUSTER, HSMS, FakeClock, World, aes, three_hsms
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
@@ -94,8 +95,9 @@ def test_a_side_that_cannot_be_read_is_no_difference() -> None:
 def test_clusters_are_compared_in_what_they_are_too() -> None:
     world, other = World(), "cluster-b2b3c4d5e6f"
     clone = three_hsms()
-    hsms = tuple(replace(hsm, hsm_id=f"{hsm.hsm_id[:-1]}x") for hsm in clone.hsms)
+    hsms = tuple(replace(hsm, hsm_id=f"{hsm.hsm_id[:-1]}x", address=f"{hsm.address}1") for hsm in clone.hsms)
     world.plane.held[other] = replace(clone, cluster_id=other, mode="NON_FIPS", hsms=hsms)
+    world.consoles = PointedConsoles(world.consoles.cluster, app1=(clone.hsms[0].address,), app2=(hsms[0].address,))
     for hsm in hsms:
         world.tokens.held[hsm.hsm_id] = list(world.keys)
     ran = hsmctl(world, "sync", "diff", CLUSTER, other, "-o", "json")

@@ -152,7 +152,7 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     )
     sides = tuple([each for each in report.readings if _of_side(each, name)] for name in names)
     found = compare_sides(names, (sides[0], sides[1]))
-    known, warnings = _facts(session, sides, deadline)
+    known, warnings = _facts(session, names, sides, deadline)
     answer = _document(found, sides, known, deep=deep)
     return session.show(DIFF, answer, warnings=tuple(warnings), code=answer.exit)
 
@@ -162,18 +162,20 @@ def _of_side(reading: Reading, name: str) -> bool:
     return name in (replica.name, replica.cluster_id) or ("=" in name and replica.name == name.partition("=")[0])
 
 
-def _cluster(side: Sequence[Reading]) -> str:
+def _cluster(name: str, side: Sequence[Reading]) -> str:
     """The id of the cluster that this side is; empty if it is one HSM or another token."""
     cluster_ids = {each.replica.cluster_id for each in side}
+    if name in cluster_ids:
+        return name
     alone = len(side) == 1 and side[0].replica.name.startswith("hsm-")
     return cluster_ids.pop() if len(cluster_ids) == 1 and not alone else ""
 
 
 def _facts(
-    session: Session, sides: Sequence[Sequence[Reading]], seconds: float
+    session: Session, names: Sequence[str], sides: Sequence[Sequence[Reading]], seconds: float
 ) -> tuple[Sequence[ComparedSetting], Sequence[str]]:
     """The comparisons of two clusters besides keys, and warnings about what is unknown."""
-    first, second = map(_cluster, sides)
+    first, second = map(_cluster, names, sides)
     if not (first and second):
         return (), ()
     connection, warnings = session.connection, list[str]()

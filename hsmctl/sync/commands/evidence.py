@@ -21,7 +21,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.sync.commands.check_cluster import LAB_NODE, EvidenceOptions, checked_cluster, levels
 from hsmctl.sync.commands.run_check import checked
 from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.cluster_verdict import CoverageReport, CoverageVerdict
 from hsmctl.sync.rules.comparison import Report
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
@@ -78,7 +78,10 @@ def evidence_sync(
     written = SyncEvidence(
         file=str(file), sha256=found.sha256, verdict=report.verdict, keys=found.keys, names=with_names
     )
-    return session.show(EVIDENCE, written)
+    warnings: tuple[str, ...] = ()
+    if isinstance(report, CoverageReport):
+        warnings = tuple(f"the file is incomplete: {why}" for why in report.evidence.failures.values())
+    return session.show(EVIDENCE, written, warnings=warnings)
 
 
 def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
@@ -108,7 +111,10 @@ def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
 
 def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
     names = "with labels and IDs" if written.names else "names redacted"
-    yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"
+    if written.verdict == CoverageVerdict.UNKNOWN:
+        yield f"{Mark.UNREADABLE.glyph} Wrote {written.file}: the keys could not be read, {names}"
+    else:
+        yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"
     yield f"  SHA-256 {written.sha256}"
 
 

@@ -328,6 +328,19 @@ class MemoryConsoles:
         yield MemoryConsole(self.cluster, cluster_id, host)
 
 
+class PointedConsoles(MemoryConsoles):
+    """Client hosts that are configured with these addresses, by name."""
+
+    def __init__(self, cluster: MemoryCluster, **addresses: tuple[str, ...]) -> None:
+        super().__init__(cluster, *addresses)
+        self._addresses = addresses
+
+    @contextmanager
+    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[MemoryConsole]:
+        with super().open(host, cluster_id):
+            yield MemoryConsole(replace(self.cluster, addresses=self._addresses[host]), cluster_id, host)
+
+
 class HangingConsoles(MemoryConsoles):
     """Client hosts that do not answer before `released` is set."""
 
