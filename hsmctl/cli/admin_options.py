@@ -31,7 +31,7 @@ class AdminOptions:
     bundle: str
 
     def found(self, session: Session) -> tuple[Cluster, AdminAccess]:
-        """The cluster, and how to reach it: through the named client host, or the first that answers."""
+        """The cluster, and how to reach it: through the named client host, or the first that serves it."""
         connection = session.connection
         cluster = connection.account.only(self.cluster)
         host = self.client or connection.console.speaker(cluster.cluster_id)
@@ -84,7 +84,7 @@ _PLACE = (
         cls=Rare,
         type=Completed("client"),
         metavar="NAME",
-        help="Client host to use. Default: the first that answers.",
+        help="Client host to use. Default: one that serves the cluster.",
     ),
 )
 _ADMIN = (click.option("--admin", metavar="NAME", default="admin", show_default=True, help="Admin to log in as."),)

@@ -28,7 +28,10 @@ from hsmctl.token.rules.pkcs11_uri import SCHEME
 
 KEY = "Private RSA-2048 key: a PEM file, or the pkcs11: URI of a key on a token of the context."
 client_option = click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host to ask. Default: one that serves the cluster.",
 )
 _SERVICES = click.Choice(list(map(str, QuorumTopic)))
 

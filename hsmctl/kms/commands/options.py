@@ -15,7 +15,10 @@ from hsmctl.host.approval import AdminAccess
 
 store_argument = click.argument("store", required=False)
 client_option = click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host to ask. Default: one that serves the cluster.",
 )
 ca_option = click.option(
     "--ca", metavar="FILE", default="", help="Certificate of the customer CA. Default: customer_ca of the context."

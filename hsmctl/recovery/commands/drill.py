@@ -51,7 +51,7 @@ _FILE = click.Path(path_type=Path)
     "--client",
     type=Completed("client"),
     metavar="NAME",
-    help="Client host that reads the keys. Default: the first that answers.",
+    help="Client host that reads the keys. Default: one that serves the cluster.",
 )
 @click.option(
     "--subnet", cls=Rare, metavar="ID", help="Subnet of the temporary cluster. Default: one of the cluster's."

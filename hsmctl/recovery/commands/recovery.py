@@ -86,7 +86,10 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     "--out", "copy", metavar="FILE", type=OutputPath(MANIFEST_FILE, dir_okay=False), help="Also write it to this file."
 )
 @click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to ask. Default: the first that answers."
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host to ask. Default: one that serves the cluster.",
 )
 @passphrase_file_option
 @click.option(

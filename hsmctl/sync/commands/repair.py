@@ -27,7 +27,10 @@ from hsmctl.sync.repair import KeyRepair
     "--cluster", type=CLUSTER_NAME, metavar="ID", help="Id or name of the cluster; needed if there are several."
 )
 @click.option(
-    "--client", type=Completed("client"), metavar="NAME", help="Client host to use. Default: the first that answers."
+    "--client",
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host to use. Default: one that serves the cluster.",
 )
 @changes
 def repair_key(
