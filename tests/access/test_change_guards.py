@@ -12,7 +12,7 @@ from support.host.memory_clients import MemoryConsoles, Stored
 from support.initialization import certificates
 from support.world import CLUSTER, HSMS, NOW, World
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.mtls import MtlsEnforcement
 
 CONFIRM = ("--confirm", CLUSTER[-6:])
@@ -150,6 +150,13 @@ def test_one_of_two_anchors_can_be_registered_again(world):
     assert world.cluster.anchors["0x02"] == (CA.pem, set(HSMS))
 
 
+class InterruptedAnchors(dict):
+    """Trust anchors whose registration gets no answer."""
+
+    def __setitem__(self, reference, anchor):
+        raise Unreachable("app1", "the connection closed")
+
+
 class ForgetfulAnchors(dict):
     """Trust anchors of which a new one reaches only some HSMs."""
 
@@ -196,3 +203,25 @@ def test_an_anchor_that_cannot_be_read_stops_enforcement(prepared):
 def test_a_certificate_that_the_hosts_have_but_do_not_present_stops_enforcement(prepared):
     prepared.cluster.client_certificate = ""
     assert (enforce(prepared).code, prepared.cluster.enforced) == (ExitCode.CONFLICT, MtlsEnforcement.NONE)
+
+
+@pytest.mark.parametrize("reached", [(), HSMS[:2], HSMS], ids=["no HSM", "two HSMs", "every HSM"])
+def test_an_interrupted_registration_is_repeated_unless_every_hsm_has_the_anchor(world, reached):
+    world.cluster.anchors = InterruptedAnchors()
+    assert register_anchor(world).code == ExitCode.UNKNOWN
+    world.cluster.anchors = {"0x01": (CA.pem, set(reached))} if reached else {}
+    assert world.resume().code == ExitCode.OK
+    assert world.cluster.anchors == {"0x01": (CA.pem, set(HSMS))}
+    assert len(world.cluster.attempts) == (1 if reached == HSMS else 2)
+
+
+@pytest.mark.parametrize(
+    ("service", "value", "quorum_value", "warned"),
+    [("user", 2, 1, True), ("user", 1, 1, False), ("quorum", 2, 1, False), ("user", 2, 2, False)],
+)
+def test_a_new_quorum_that_one_admin_can_undo_gets_a_warning(world, service, value, quorum_value, warned):
+    for name in ("ann", "bob", "eve"):
+        world.add(name, Stored("admin", "a password", quorum=True))
+    world.cluster.values["quorum"] = quorum_value
+    ran = world.run("quorum", "set", service, value, "--bundle", world.folder / "approve.json", "--dry-run")
+    assert (ran.code, "a single admin can undo this" in ran.out + ran.err) == (ExitCode.OK, warned)

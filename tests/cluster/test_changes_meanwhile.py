@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import timedelta
+from itertools import islice
 
 import pytest
 from support.cluster.plan_world import opened, run
@@ -19,6 +20,7 @@ from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 
 LEAVING = hsm("hsm-ddddddddddd", ZONES[0], "127.16.1.11")
@@ -218,3 +220,38 @@ def test_at_most_27_hsms_are_migrated(tmp_path, total, allowed):
     cluster = replace(three_and(*more), hsm_type="hsm1.medium")
     _, connection = opened(cluster, tmp_path)
     assert (connection.use(Clusters).plan_migrate(cluster, "hsm2m.medium", {}).unmet == ()) is allowed
+
+
+@pytest.mark.parametrize(
+    "meanwhile", [{"state": ClusterState.MODIFY_IN_PROGRESS}, {"hsm_type": "hsm2m.medium"}], ids=["running", "done"]
+)
+def test_a_migration_whose_answer_was_lost_is_not_started_again(tmp_path, meanwhile):
+    cluster = replace(three_hsms(), hsm_type="hsm1.medium")
+    world, _ = opened(cluster, tmp_path)
+    connection = world.hsmctl(aws_context(), folder=tmp_path)
+    started = []
+    connection.outside[AwsClusterEdits].change_type = losing_the_answer(lambda *change: started.append(change))
+    with pytest.raises(Unreachable):
+        run(connection, connection.use(Clusters).plan_migrate(cluster, "hsm2m.medium", {}))
+    world.plane.held[CLUSTER] = replace(cluster, **meanwhile)
+    (operation,) = connection.operations.all()
+    events = connection.operations.resume(operation.operation_id, playbook_of(connection, "cluster"), confirmed=True)
+    assert next(event.number for event in events if isinstance(event, StepDone)) == 1
+    assert len(started) == 1
+
+
+@pytest.mark.parametrize(
+    ("state", "hsm_type", "done"),
+    [
+        (ClusterState.ACTIVE, "hsm2m.medium", True),
+        (ClusterState.ACTIVE, "hsm1.medium", False),
+        (ClusterState.MODIFY_IN_PROGRESS, "hsm2m.medium", False),
+    ],
+)
+def test_a_migration_is_done_when_the_cluster_is_active_with_the_new_type(tmp_path, state, hsm_type, done):
+    cluster = replace(three_hsms(), hsm_type="hsm1.medium")
+    world, connection = opened(cluster, tmp_path)
+    wait = connection.use(Clusters).plan_migrate(cluster, "hsm2m.medium", {}).steps[-1]
+    world.plane.held[CLUSTER] = replace(cluster, state=state, hsm_type=hsm_type)
+    progress = connection.use(Clusters).runners()[wait.action].run(wait, {"cluster_id": CLUSTER})
+    assert (len(list(islice(progress, 2))) < 2) is done

@@ -15,6 +15,7 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.cluster.rules.backup import Freshness, can_be_deleted, checked, is_ready
+from hsmctl.cluster.rules.creation_checks import ClusterSubnet, Quota, quota_check, subnet_checks
 from hsmctl.cluster.rules.safety_checks import (
     Removal,
     enough_left,
@@ -171,3 +172,14 @@ def test_a_cluster_can_have_keys_in_every_state_after_its_activation():
 def test_two_hsms_that_report_in_different_minutes_are_compared(count, equal):
     samples = {HSMS[0]: [Sample(NOW, 5)], HSMS[1]: [Sample(NOW - timedelta(minutes=1), count)]}
     assert equal_counts(HSMS[:2], Ok(samples), SPAN).holds is equal
+
+
+@pytest.mark.parametrize(("clusters", "documented", "allowed"), [(3, False, True), (4, False, False), (4, True, True)])
+def test_only_the_accounts_own_quota_refuses_a_cluster(clusters, documented, allowed):
+    assert quota_check(clusters, Quota(4, documented=documented)).holds is allowed
+
+
+@pytest.mark.parametrize(("ipv6", "allowed"), [(True, True), (False, False)])
+def test_a_dual_stack_cluster_needs_subnets_with_ipv6(ipv6, allowed):
+    subnet = ClusterSubnet(subnet_id="subnet-a", vpc_id="vpc-1", zone=ZONES[0], free=9, ipv6=ipv6)
+    assert all(check.holds for check in subnet_checks(["subnet-a"], [subnet], "DUALSTACK")) is allowed

@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.initialization.initialization_world import Estate, with_hsm
 from support.world import CLUSTER, three_hsms
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.rules.initialization import check_may_submit
 from hsmctl.state.rules.initialization import Initialization
 
@@ -32,3 +33,11 @@ def test_the_current_csr_must_be_both_verified_and_signed(gap):
     check_may_submit(UNINITIALIZED, SIGNED, "csr")
     with pytest.raises(Conflict):
         check_may_submit(UNINITIALIZED, replace(SIGNED, **gap), "csr")
+
+
+def test_hardware_is_not_called_verified_without_root_certificates(tmp_path):
+    estate = Estate(tmp_path, with_hsm(), words=True)
+    estate.hardware = lambda: None
+    with pytest.raises(UsageError, match="no root certificates"):
+        estate.service().verify(estate.cluster(), {})
+    assert estate.remembered.load(CLUSTER).verified_sha256 == ""

@@ -1,7 +1,8 @@
-"""Each condition of deleting, disabling and enabling a key, alone."""
+"""Each condition of deleting, disabling, enabling and rotating a key, alone."""
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
 
@@ -10,14 +11,20 @@ from support.cluster.plan_world import run
 from support.command_run import hsmctl
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, aes, made_keys
 
-from hsmctl.base.errors import Conflict, ExitCode
-from hsmctl.base.secret import Source, SourceKind
+from hsmctl.aws.cluster import BackupState
+from hsmctl.base.errors import Conflict, ExitCode, Unreachable
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import TokenEntry
 from hsmctl.change.storage import Hold
 from hsmctl.key.change import ChangeScope, KeyChange
+from hsmctl.key.rotation import replacement_spec
+from hsmctl.key.rules.restorable import backup_warnings
+from hsmctl.token.login import Login
 from hsmctl.token.replicas import lab_replicas
 from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.replica import Replica
 
 WEEK = timedelta(days=7)
 ALPHA = TokenEntry(name="alpha", module="/token.so", label="alpha", user="ops", password=Source(SourceKind.PROMPT))
@@ -44,6 +51,10 @@ class OneToken(World):
 
     def labels(self):
         return sorted(key.identity.label.decode() for key in self.tokens.held["alpha"])
+
+
+def pair():
+    return made_keys(KeySpec(kind=KeyKind.RSA, size="2048", label=b"tls", key_id=b"1"))
 
 
 def unwrapper(label):
@@ -97,7 +108,7 @@ def test_the_week_of_a_key_does_not_count_for_another_value_under_its_name(tmp_p
 
 @pytest.mark.parametrize(("half", "code"), [("public", ExitCode.OK), ("private", ExitCode.CONFLICT)])
 def test_only_a_public_key_needs_no_week(tmp_path, half, code):
-    world = OneToken(tmp_path, *made_keys(KeySpec(kind=KeyKind.RSA, size="2048", label=b"tls", key_id=b"1")))
+    world = OneToken(tmp_path, *pair())
     assert world.delete(f"pkcs11:object=tls;type={half}").code == code
 
 
@@ -141,3 +152,90 @@ def test_a_key_of_a_size_that_cannot_be_created_is_not_rotated(tmp_path):
     ran = world.key("rotate", "data", "--label", "next")
     assert (ran.code, world.labels()) == (ExitCode.CONFLICT, ["data"])
     assert "cannot rotate data" in ran.err
+
+
+def uses(world):
+    return sorted(use for key in world.tokens.held["alpha"] for use in key.attributes & {*USES})
+
+
+def test_a_key_that_is_enabled_gets_back_only_the_uses_that_it_had(tmp_path):
+    world = OneToken(tmp_path, *pair())
+    assert "no record that it was disabled" in world.key("enable", "tls").err
+    world.change("disable", "tls")
+    assert uses(world) == ["verify"]
+    world.change("enable", "tls", "--pair")
+    assert uses(world) == ["sign", "verify"]
+
+
+def test_a_replacement_has_only_the_uses_of_the_old_key(tmp_path):
+    old = replace(aes("data"), attributes=aes("data").attributes - {"decrypt"})
+    with OneToken(tmp_path, old).tokens.open(Replica(name="alpha"), Login("ops", Secret("1234")), 5) as token:
+        attributes = replacement_spec(token, old, "next").attributes["secret"]
+    assert {use for use in USES if attributes.get(use)} == {"encrypt"}
+
+
+@pytest.mark.parametrize("second_half", [(), ("verify",)])
+def test_a_replacement_gets_only_the_public_uses_that_every_public_key_has(tmp_path, second_half):
+    private, public = pair()
+    wide = replace(public, attributes=frozenset({"verify", "encrypt"}))
+    world = OneToken(tmp_path, private, wide, replace(public, attributes=frozenset({"encrypt", *second_half})))
+    with world.tokens.open(Replica(name="alpha"), Login("ops", Secret("1234")), 5) as token:
+        assert tuple(replacement_spec(token, private, "next").attributes["public"]) == second_half
+
+
+def test_a_label_that_is_taken_stops_a_rotation(tmp_path):
+    world = OneToken(tmp_path, aes("data"), aes("next"))
+    assert world.key("rotate", "data", "--label", "next", "--disable-old").code == ExitCode.CONFLICT
+    assert world.tokens.held["alpha"] == [aes("data"), aes("next")]
+
+
+def interrupted(world, *words):
+    """Run a change whose token does not answer, and return the words that resume it."""
+    answering = world.tokens.open
+
+    def lose(*_):
+        raise Unreachable("alpha", "no answer")
+
+    @contextmanager
+    def silent(*arguments):
+        with answering(*arguments) as token:
+            token.objects.destroy = token.objects.change = lose
+            yield token
+
+    world.tokens.open = silent
+    assert world.key(*words).code == ExitCode.UNKNOWN
+    world.tokens.open = answering
+    (operation,) = world.hsmctl(ONPREM, folder=world.folder).operations.all()
+    return "operation", "resume", operation.operation_id, "--confirm", "alpha"
+
+
+def test_a_resumed_deletion_leaves_another_key_under_the_same_name(tmp_path):
+    world = OneToken(tmp_path, aes("data"))
+    resume = interrupted(world, "delete", "data", "--now", "a test", "--confirm", "alpha")
+    successor = replace(aes("data"), material=aes("other").material)
+    world.tokens.held["alpha"] = [successor]
+    assert hsmctl(world, *resume, context=ONPREM, folder=tmp_path).code == ExitCode.OK
+    assert world.tokens.held["alpha"] == [successor]
+
+
+@pytest.mark.parametrize("left", [{"encrypt", "decrypt"}, {"decrypt"}])
+def test_a_resumed_disabling_is_done_only_when_no_use_is_left(tmp_path, left):
+    world = OneToken(tmp_path, aes("data"))
+    resume = interrupted(world, "disable", "data")
+    world.tokens.held["alpha"] = [replace(aes("data"), attributes=frozenset(left))]
+    assert hsmctl(world, *resume, context=ONPREM, folder=tmp_path).code == ExitCode.OK
+    assert uses(world) == []
+
+
+def test_a_resumed_renaming_is_done_only_when_the_key_has_its_new_label(tmp_path):
+    world = OneToken(tmp_path, aes("data"))
+    resume = interrupted(world, "rename", "data", "renamed")
+    assert hsmctl(world, *resume, context=ONPREM, folder=tmp_path).code == ExitCode.OK
+    assert world.labels() == ["renamed"]
+
+
+@pytest.mark.parametrize("unusable", [{"state": BackupState.PENDING_DELETION}, {"created": None}])
+def test_a_deletion_names_only_a_ready_backup_as_the_way_back(unusable):
+    (backup,) = World().plane.backups()
+    (warning,) = backup_warnings([replace(backup, **unusable)], 90, [aes("data")], {})
+    assert warning.startswith("the key cannot be restored")

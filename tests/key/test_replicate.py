@@ -41,6 +41,9 @@ def key(number: int, label: str, owner: str = ME, shared: str = "", **more: obje
 class Clones(MemoryConsoles):
     """One client host that reaches a cluster and its clone in another region."""
 
+    arrives = True
+    """Whether a key that is sent reaches the clone."""
+
     def __init__(self, world: World, folder: Path) -> None:
         super().__init__(world.consoles.cluster)
         self.clone, self.sent, self.lost_at = MemoryCluster(HSMS, AWAY), list[str](), ""
@@ -76,7 +79,8 @@ class Clones(MemoryConsoles):
             assert role is Role.ADMIN or login.user in found.owners
             assert {*found.owners, *found.shared} <= self.clone.users[HSMS[0]].keys()
             self.sent.append(found.label)
-            self.clone.keys += (found,)
+            if self.arrives:
+                self.clone.keys += (found,)
             if found.label == self.lost_at:
                 raise Unreachable("key replicate", "the connection closed before the result arrived")
 
@@ -135,3 +139,17 @@ def test_nothing_is_sent_if_the_clusters_do_not_allow_it(clones: Clones, says: s
         clones.clone.values["user"] = 2
     ran = clones.copy()
     assert (ran.code, says in ran.err, clones.sent) == (ExitCode.CONFLICT, True, []), ran.err
+
+
+def test_a_cluster_is_not_replicated_to_itself(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "data"),)
+    assert clones.run("key", "copy", "data", "--replicate", "--from", CLUSTER, "--to", CLUSTER).code == ExitCode.USAGE
+
+
+def test_a_key_that_an_hsm_of_the_clone_lacks_is_sent_again_and_not_called_replicated(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"),)
+    clones.clone.keys = (key(1, "a", coverage="inconsistent"),)
+    clones.arrives = False
+    ran = clones.copy()
+    assert (ran.code, clones.sent) == (ExitCode.PARTIAL, ["a"])
+    assert f"{CLONE} is not in sync" in ran.err

@@ -96,3 +96,18 @@ def test_a_key_that_is_neither_in_a_key_store_nor_imported_is_left_alone(world, 
     ordinary = replace(connection.use(KmsKeyReader).find(arn), origin="AWS_KMS")
     with pytest.raises(Conflict, match="neither in a CloudHSM key store nor imported"):
         connection.use(KmsKeys).delete(ordinary, 7)
+
+
+def test_a_move_is_judged_by_the_backup_of_the_clone_and_no_other(world, arn):
+    (old,) = world.plane.backups()
+    world.plane.backup_list = (replace(old, backup_id="backup-newer", created=world.clock.now()), old)
+    move = "kms store repair --to-cluster cluster-b3c4d5e6f7g --dry-run"
+    for backup_id, code in ((old.backup_id, 5), ("backup-newer", 0)):
+        world.put(replace(world.cluster, cluster_id="cluster-b3c4d5e6f7g", source_backup_id=backup_id))
+        world.run(move, code)
+
+
+def test_a_host_that_misses_an_hsm_does_not_show_that_kmsuser_can_log_in(world):
+    world.change_user()
+    world.consoles.cluster.connected.pop()
+    assert "connected to 2 of 3 HSMs" in world.run("kms store create orders --ask-password").err

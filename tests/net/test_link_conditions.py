@@ -162,3 +162,17 @@ def test_networks_are_not_called_unconnected_while_attachments_are_unread(unread
     assert FindingCode.NO_CANDIDATE_PATH in deciding(ask(document))
     del document["snapshot"][unread]
     assert FindingCode.NO_CANDIDATE_PATH not in deciding(ask(document))
+
+
+@pytest.mark.parametrize("unread", ["VpnConnections", "VirtualInterfaces", "DxAssociations"])
+def test_a_gateway_is_not_said_to_have_no_link_while_one_kind_is_unread(unread):
+    document = site("vgw-1")
+    del document["snapshot"][unread]
+    assert ask(document).verdict is NetVerdict.UNKNOWN
+
+
+@pytest.mark.parametrize(("name", "unread"), [("transit-vpn", "VpnConnections"), ("transit-dx", "DxAssociations")])
+def test_the_unread_link_behind_a_transit_gateway_is_unknown(name, unread):
+    document = scenario(name)
+    del document["snapshot"][unread]
+    assert ask(document).verdict is NetVerdict.UNKNOWN
