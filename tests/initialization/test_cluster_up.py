@@ -260,3 +260,24 @@ def test_the_passwords_of_another_cluster_get_a_warning(region: EmptyRegion) -> 
     plan = region.run("cluster", "up", "staging", "--dry-run", context=own).out
     assert f"admin gets the same password as on {first}" in plan
     assert "app gets the same password" not in plan
+
+
+@pytest.mark.parametrize(
+    ("options", "context", "says"),
+    [
+        ((), replace(CONTEXT, password=None), "no crypto user"),
+        (("--second-admin", "app", "--second-sink", "secretsmanager:hsm/other"), CONTEXT, "its own name"),
+    ],
+)
+def test_nothing_is_bought_unless_each_user_has_a_name_and_a_password(
+    region: EmptyRegion, options: tuple[str, ...], context: Context, says: str
+) -> None:
+    ran = region.run(*UP, *options, context=context)
+    assert (says in ran.err, region.plane.held) == (True, {})
+
+
+def test_nothing_is_bought_if_the_context_trusts_another_ca(region: EmptyRegion) -> None:
+    other_ca = region.folder / "other-ca.pem"
+    other_ca.write_text(certificates.root("other", world.NOW).pem)
+    ran = region.run(*UP, context=replace(CONTEXT, customer_ca=other_ca))
+    assert ("is a different CA" in ran.err, region.plane.held) == (True, {}), ran.err

@@ -111,3 +111,10 @@ def test_a_host_that_misses_an_hsm_does_not_show_that_kmsuser_can_log_in(world):
     world.change_user()
     world.consoles.cluster.connected.pop()
     assert "connected to 2 of 3 HSMs" in world.run("kms store create orders --ask-password").err
+
+
+def test_the_admin_logs_in_before_a_connected_key_store_goes_down_for_a_new_password(world):
+    repair = "kms store repair --new-password --dry-run"
+    assert "1 check that admin can log in" in world.connected().run(repair).out
+    world.run("kms store disconnect")
+    assert "check that admin can log in" not in world.run(repair).out
