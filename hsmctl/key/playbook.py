@@ -20,5 +20,6 @@ class KeySteps(Service):
         use = self.use
         parts = use(KeyChange), use(KeyCopy), use(ReplicationCheck), use(KeyReplication), use(KeyRotate), use(KeyShare)
         return Playbook(
-            {action: runner for part in parts for action, runner in part.runners.items()}, use(KeyChange).readers
+            {action: runner for part in parts for action, runner in part.runners.items()},
+            {**use(KeyChange).readers, **use(KeyRotate).readers},
         )

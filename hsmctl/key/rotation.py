@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
-from hsmctl.change.operations import Runner
+from hsmctl.change.operations import Reader, Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
@@ -26,9 +26,15 @@ from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
 from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import KeyAction, create_step, new_identities, spec_of_inputs
 from hsmctl.key.rules.rights import restrictions_of
-from hsmctl.key.rules.rotation_checks import other_users, unmet_for_rotation
+from hsmctl.key.rules.rotation_checks import (
+    SAME_USERS,
+    SameUsersInputs,
+    other_users,
+    still_same_users,
+    unmet_for_rotation,
+)
 from hsmctl.key.rules.share_checks import ShareInputs, user_check
-from hsmctl.key.share import KeyShare, only_report
+from hsmctl.key.share import KeyShare, by_reference, only_report
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
@@ -54,6 +60,8 @@ _NOT_CARRIED = "the old key's sharing and quorum cannot be read, so the new key 
 class _Access:
     """With whom the new key is shared, and what the plan says about that."""
 
+    reference: str = ""
+    """The old key's key-reference; empty if cloudhsm-cli was not asked."""
     users: tuple[str, ...] = ()
     preconditions: tuple[Precondition, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -92,7 +100,9 @@ class KeyRotate(Service):
             rest = self.use(KeyChange).plan_disable(
                 scope, lambda keys: [each for each in keys if each == old], seconds=seconds
             )
-            plan = replace(rest, steps=(*steps, *rest.steps), preconditions=(*must, *rest.preconditions))
+            shared = (_same_users(access.reference, spec, token_inputs),) if access.reference else ()
+            disabling = (replace(step, preconditions=(*step.preconditions, *shared)) for step in rest.steps)
+            plan = replace(rest, steps=(*steps, *disabling), preconditions=(*must, *rest.preconditions))
         else:
             named = shlex.quote(uri_to_type(old.identity, name.uri.fingerprint))
             said = f"the old key is not changed. When all programs use {label}: hsmctl key disable {named}"
@@ -123,12 +133,29 @@ class KeyRotate(Service):
         warnings = []
         if report.owners and owner not in report.owners:
             warnings.append(f"{old.identity} belongs to {', '.join(report.owners)}; the new key will belong to {owner}")
-        return _Access(users=tuple(users), preconditions=tuple(must), warnings=tuple(warnings))
+        return _Access(
+            reference=report.reference, users=tuple(users), preconditions=tuple(must), warnings=tuple(warnings)
+        )
 
     @property
     def runners(self) -> Mapping[str, Runner]:
         """How to run the steps of these plans."""
         return {KeyAction.MAKE_KEY: Runner(run=self._make, look=self._look, uses=token_uses)}
+
+    @property
+    def readers(self) -> Mapping[str, Reader]:
+        """How to check, before the old key is disabled, that its users have the new one."""
+        return {SAME_USERS: self._read_users}
+
+    def _read_users(self, planned: Precondition, results: StepResults) -> Precondition:
+        inputs = SameUsersInputs.of(planned.inputs)
+        replica = self.use(PlannedTokens).replica(planned.inputs, results.get("cluster_id"))
+        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+            old = by_reference(session, inputs.old_reference)
+            new_keys, _ = session.keys({"class": old.object_class, "id": f"0x{inputs.new_id}"})
+        if not new_keys:
+            raise Conflict("the new key no longer exists", "cloudhsm-cli does not list it", "hsmctl key list")
+        return still_same_users(planned, old, new_keys[0])
 
     def _make(self, step: Step, results: StepResults) -> Wait[StepResults]:
         spec = spec_of_inputs(step.inputs)
@@ -149,6 +176,16 @@ class KeyRotate(Service):
                 return None
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
+
+
+def _same_users(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, str]) -> Precondition:
+    return Precondition(
+        key=SAME_USERS,
+        what="every user of the old key gets the new one",
+        problem="a user of the old key lacks the new one",
+        holds=True,
+        inputs={**token_inputs, **SameUsersInputs(old_reference=old_reference, new_id=spec.key_id.hex()).stored()},
+    )
 
 
 def _share_step(identity: Identity, user: str, token_inputs: Mapping[str, str]) -> Step:

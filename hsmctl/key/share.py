@@ -113,7 +113,7 @@ class KeyShare(Service):
             needed, able = approvals(key.manage_quorum or 0), key_approvers(key, console.users())
             approval = yield from self.use(Approvals).collect(session, request, needed, able)
             (session.share_key if shared else session.unshare_key)(key.reference, inputs.with_user, approval)
-            if not is_as_wanted(_by_reference(session, key.reference), inputs.with_user, shared=shared):
+            if not is_as_wanted(by_reference(session, key.reference), inputs.with_user, shared=shared):
                 raise Partial(step.says, "the change is not on every HSM", "run the command again")
         return {}
 
@@ -157,10 +157,15 @@ def only_report(session: CliSession, key: Key) -> ReportedKey:
 def _key_of(session: CliSession, inputs: ShareInputs) -> ReportedKey:
     if identity := inputs.new_identity:
         return only_report(session, Key(identity=identity, key_type=""))
-    return _by_reference(session, inputs.reference)
+    return by_reference(session, inputs.reference)
 
 
-def _by_reference(session: CliSession, reference: str) -> ReportedKey:
+def by_reference(session: CliSession, reference: str) -> ReportedKey:
+    """The key with this key-reference.
+
+    Raises:
+        Conflict: It no longer exists.
+    """
     if not (found := session.keys({"key-reference": reference})[0]):
         raise Conflict(f"no key {reference}", "it was deleted after the plan was made", "hsmctl key list -o wide")
     return found[0]

@@ -12,8 +12,11 @@ from support.command_run import hsmctl
 from support.world import ZONES, World, three_hsms
 
 import hsmctl as hsmctl_package
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Context
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.password_policy import password_statements
 from hsmctl.cluster.rules.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.net.io.aws_operations import OPERATIONS
 
@@ -127,6 +130,14 @@ def test_the_scaler_policy_allows_all_calls_of_scaling_plans(tmp_path: Path) -> 
     }
     assert called <= allowed(PolicyRole.SCALER)
     assert "cloudhsm:DeleteCluster" not in allowed(PolicyRole.SCALER)
+
+
+@pytest.mark.parametrize("role", [PolicyRole.SCALER, PolicyRole.PROVISIONER, PolicyRole.BREAK_GLASS])
+def test_a_role_that_removes_hsms_can_run_the_key_check(role: PolicyRole) -> None:
+    context = Context(name="prod", user="ops", password=Source(SourceKind.SECRETS_MANAGER, ("hsm/ops",)))
+    reads = {action for statement in password_statements(role, PolicyScope(), context) for action in statement.actions}
+    assert "secretsmanager:GetSecretValue" in reads
+    assert {"cloudwatch:GetMetricData", "logs:DescribeLogStreams", "logs:FilterLogEvents"} <= allowed(role)
 
 
 def test_options_narrow_the_arns() -> None:

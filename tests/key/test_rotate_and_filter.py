@@ -6,10 +6,14 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
-from support.world import HSMS, World, aes
+from support.world import CLUSTER, HSMS, World, aes
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.change import ChangeScope
+from hsmctl.key.rotation import KeyRotate
+from hsmctl.token.rules.key_name import KeyName
 
 
 def with_id(label, key_id):
@@ -42,6 +46,22 @@ def test_the_new_key_is_shared_before_the_old_one_is_disabled():
     planned = rotation(cluster(shared={"bob": "full"}), "--disable-old")
     assert planned.code == 0, planned.out
     assert planned.out.index("share secret-key next with bob") < planned.out.index("disable secret-key")
+
+
+@pytest.mark.parametrize(("shared", "met"), [({}, False), ({"bob": "inconsistent"}, False), ({"bob": "full"}, True)])
+def test_the_old_key_is_not_disabled_while_one_of_its_users_lacks_the_new_one(shared, met):
+    world = cluster()
+    connection = world.hsmctl()
+    replicas = connection.replicas(connection.account.only(None))
+    scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account="", region="")
+    plan = connection.use(KeyRotate).plan(scope, KeyName.parse("payments"), "next", disable=True, seconds=10)
+    (planned,) = plan.steps[-1].preconditions
+    (old,) = world.consoles.cluster.keys
+    new_attributes = {"class": "secret-key", "id": f"0x{planned.inputs['new_id']}"}
+    new = replace(old, reference="0x2", shared=shared, attributes=new_attributes)
+    world.consoles.cluster.keys = (replace(old, shared={"bob": "full"}), new)
+    read = playbook_of(connection, "key").readers[planned.key]
+    assert read(planned, {"cluster_id": CLUSTER}).met is met
 
 
 def test_the_owner_keeps_access_if_another_user_rotates():

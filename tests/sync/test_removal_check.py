@@ -10,7 +10,7 @@ from support.aws.memory_aws import CREATION_FAILED
 from support.cluster.plan_world import run
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS, NOW, hsm, three_hsms
-from support.world_faults import GOOD, SICK, USER, healthy
+from support.world_faults import FAULTS, GOOD, SICK, USER, healthy
 
 from hsmctl.app.plans import playbook_of, with_key_check
 from hsmctl.aws.cluster import HsmState
@@ -20,6 +20,9 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.past_check import Cell, KnownProblem, PastCheck, PastProblem, PastReplica
+from hsmctl.sync.cluster_check import ClusterChecks
+from hsmctl.sync.rules.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.last_copy import at_risk_now
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 UNEQUAL = "--allow-unequal test"
@@ -186,3 +189,37 @@ def test_an_operation_of_an_earlier_version_is_checked_when_it_is_resumed(world,
     list_keys(world, "sole", "lacking")
     with pytest.raises(Conflict, match="last copy"):
         list(connection.operations.resume(operation_id, playbook_of(connection, "cluster"), confirmed=True))
+
+
+def test_the_keys_of_a_degraded_hsm_that_the_host_does_not_reach_are_unknown(world, stored):
+    FAULTS["hsm-degraded"](world)
+    assert planned(world, stored, f"hsm remove {SICK}").code == 0
+    world.consoles.cluster.connected.discard(SICK)
+    assert "connected to 2 of 3" in planned(world, stored, f"hsm remove {SICK}").out
+
+
+def test_a_key_stays_at_risk_if_the_second_check_fails(world, stored):
+    list_keys(world, "sole")
+    world.clock.sleep = lambda _: world.consoles.cluster.down.update(app1=Unreachable("app1", "no answer"))
+    assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL}").code == ExitCode.CONFLICT
+
+
+def test_a_history_that_cannot_be_read_is_not_an_empty_one(world):
+    def fail(_):
+        raise Unreachable("history", "it is locked")
+
+    world.history.problems = fail
+    refused = planned(world, world.context, f"hsm remove {SICK}")
+    assert (refused.code, "it is locked" in refused.out) == (ExitCode.CONFLICT, True)
+
+
+def test_no_password_is_asked_for(world, stored):
+    connection = world.hsmctl(replace(stored, crypto_users=("bob",)), ask=pytest.fail)
+    assert removal(connection).unmet == ()
+
+
+def test_the_replacement_of_an_hsm_that_lacked_a_key_may_hold_its_last_copy(world, stored):
+    lacks_a_key(world)
+    report = world.hsmctl(stored).use(ClusterChecks).check(three_hsms(), frozenset(EvidenceLevel))
+    assert at_risk_now(report, [GOOD]) == []
+    assert [key.name for key in at_risk_now(report, ["hsm-replaced"])] == ["lacking"]

@@ -4,12 +4,26 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from dataclasses import dataclass, replace
 
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import printable, shell_word
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
+
+SAME_USERS = "rotated-key-users"
+"""The key of the precondition before the old key is disabled."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SameUsersInputs(Inputs):
+    """The two keys of a rotation, beside their token."""
+
+    old_reference: str
+    new_id: str
+    """In hex."""
 
 
 def other_users(old: ReportedKey, new_owner: str) -> list[str]:
@@ -38,6 +52,19 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
             why=f"only some HSMs share it with {', '.join(uneven)}",
             fix="hsmctl sync check --via login",
         )
+
+
+def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) -> Precondition:
+    """Every user of the old key has the new one: the old key can have been shared since the plan was made."""
+    with_new_key = {*new.owners, *(user for user, coverage in new.shared.items() if coverage == FULL)}
+    left_out = sorted({*old.owners, *old.shared} - with_new_key)
+    options = " ".join(f"--with {shell_word(user)}" for user in left_out)
+    return replace(
+        planned,
+        holds=not left_out,
+        why=f"it is not shared with {', '.join(left_out)}" if left_out else "",
+        fix=f"abandon the operation, run hsmctl key share {new.reference} {options}, then disable the old key",
+    )
 
 
 def _quorum_lost(old: ReportedKey, name: str) -> Precondition:
