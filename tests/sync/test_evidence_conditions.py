@@ -15,7 +15,7 @@ from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.cluster_verdict import judge
 from hsmctl.sync.rules.count_gaps import differs_throughout, recent
-from hsmctl.sync.rules.known_problems import USERS, seen_in
+from hsmctl.sync.rules.known_problems import USERS, check_notes, gaps_of, is_itemized, seen_in
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
 KEY = ReportedKey(reference="0x01", label="db-kek", coverage="full", owners={"ops_cu": "full"})
@@ -196,3 +196,12 @@ def test_hsms_without_counts_do_not_differ():
 def test_recent_counts_are_those_of_the_last_15_minutes():
     samples = [Sample(NOW - timedelta(minutes=age), 5) for age in (16, 15, 1)]
     assert recent({"hsm-1": samples}, NOW) == {"hsm-1": samples[1:]}
+
+
+@pytest.mark.parametrize("age", [timedelta(), timedelta(seconds=1)], ids=["this check", "an earlier check"])
+def test_stored_notes_explain_only_the_check_that_wrote_them(age):
+    own = not age
+    itemized = check_notes(judged(users=(replace(USER, locked="true"),)), NOW - age)
+    assert (is_itemized(NOW, itemized), gaps_of(NOW, itemized)) == (own, [])
+    gaps = check_notes(judged(connected=1), NOW - age)
+    assert (is_itemized(NOW, gaps), bool(gaps_of(NOW, gaps))) == (False, own)
